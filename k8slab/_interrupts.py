@@ -24,6 +24,8 @@ WRAP_UP_S: Final = 1.6
 _POLL_S: Final = 0.05
 # This function of importlib is on the stack during every import.
 _IMPORT: Final = "_find_and_load"
+# Only type checkers know this class, and an alias is not evaluated.
+type _Unraisable = sys.UnraisableHookArgs
 
 
 class Interrupts:
@@ -40,7 +42,7 @@ class Interrupts:
         self.acknowledge = acknowledge
         self._is_closed = False
         self._timers: list[threading.Timer] = []
-        self._unraisable_hook: Callable[[sys.UnraisableHookArgs], object] | None = None
+        self._unraisable_hook: Callable[[_Unraisable], object] | None = None
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         is_first = not self.is_pending
@@ -82,7 +84,7 @@ class Interrupts:
             if timer.function is _send_interrupt:
                 timer.cancel()
 
-    def _repeat_if_dropped(self, dropped: sys.UnraisableHookArgs) -> None:
+    def _repeat_if_dropped(self, dropped: _Unraisable) -> None:
         if isinstance(dropped.exc_value, KeyboardInterrupt):
             self._start_timer(_POLL_S, _send_interrupt)
         elif self._unraisable_hook is not None:

@@ -121,7 +121,7 @@ def _nanoseconds(values: Any, name: str, count: int | None) -> tuple[Numbers, st
     return result, "datetimes without a time zone" if times.dt.tz is None else "datetimes with a time zone"
 
 
-def group_column(requests: Any, by: str, mapping: ColumnMapping) -> pd.Series[Any] | None:
+def group_column(requests: Any, by: str, mapping: ColumnMapping) -> pd.Series | None:
     """Return the column of a frame that `by` names by its heading, its field or its label key.
 
     Pods that state no namespace are all in the same one, so the result is then None.

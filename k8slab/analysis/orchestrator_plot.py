@@ -77,7 +77,7 @@ def _timeline(frames: Frames) -> Figure:
     return figure
 
 
-def _steps(ax: Axes, edges: Any, values: pd.Series[Any], **keywords: Any) -> None:
+def _steps(ax: Axes, edges: Any, values: pd.Series, **keywords: Any) -> None:
     """Draw values that each hold from their edge to the next one."""
     ax.step(edges, np.append(values, values.iloc[-1]), where="post", **keywords)
 

@@ -73,7 +73,7 @@ def cores_per_unit(heading: str) -> float:
 
 def read_series(
     content: bytes | pd.DataFrame, name: str, column: str | None = None, time_unit: str | None = None, **options: Any
-) -> pd.Series[Any]:
+) -> pd.Series:
     """Return the values of a table's series in the unit of its name, indexed by seconds. Missing samples are NaN.
 
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
@@ -91,7 +91,7 @@ def read_series(
 
 def read_each_series(
     table: SeriesTable, parse: Parser | None = None, expected: str = _EXPECTED
-) -> dict[str, pd.Series[Any]]:
+) -> dict[str, pd.Series]:
     """Like `read_series`, but return every series by name, each with its distinct times in order.
 
     parse    : converts a cell with a unit, or raises ValueError. The default reads the units of a load
@@ -235,7 +235,7 @@ class SeriesTable:
             self._time_by(step)
 
     def _value_columns(
-        self, others: pd.DataFrame, fields: Mapping[str, pd.Series[Any]], label_fields: Collection[str]
+        self, others: pd.DataFrame, fields: Mapping[str, pd.Series], label_fields: Collection[str]
     ) -> pd.DataFrame:
         """Return the values with their labels. `fields` are the mapped columns, and `others` have no role yet."""
         columns = {squash(str(heading)): cells for heading, cells in others.items()} | dict(fields)
@@ -266,7 +266,7 @@ class SeriesTable:
         self.days = None
         self.time_unit = "s"
 
-    def states_unit(self, cells: pd.Series[Any] | pd.DataFrame) -> bool:
+    def states_unit(self, cells: pd.Series | pd.DataFrame) -> bool:
         """Return whether the caller or the first of some cells state the unit of a rate."""
         return self.scale is not None or any(map(states_rate, cells.head(20).to_numpy().ravel()))
 
@@ -274,7 +274,7 @@ class SeriesTable:
         """Return what a bare 1 stands for, if the caller or the name of a series of usage states it."""
         return self.scale or (None if self.is_load else split_legend(series, self.resource)[1])
 
-    def columns(self) -> dict[str, pd.Series[Any]]:
+    def columns(self) -> dict[str, pd.Series]:
         """Return the cells of each series, by name."""
         if _is_long(self.values):
             names = self.values.iloc[:, 0]
@@ -288,8 +288,8 @@ class SeriesTable:
         return {str(name): cells for name, cells in self.values.items()}
 
     def series(
-        self, columns: Mapping[str, pd.Series[Any]], parse: Parser | None = None, expected: str = _EXPECTED
-    ) -> dict[str, pd.Series[Any]]:
+        self, columns: Mapping[str, pd.Series], parse: Parser | None = None, expected: str = _EXPECTED
+    ) -> dict[str, pd.Series]:
         """Convert the cells of each series to numbers, indexed by seconds. See `read_each_series` for the arguments."""
         texts = {name: {cell for cell in cells.tolist() if isinstance(cell, str)} for name, cells in columns.items()}
         common = NumberFormat.infer(set().union(*texts.values()), self.separator or ",")
@@ -318,9 +318,7 @@ class SeriesTable:
                 _refuse_percentages(self._cells(column, common))
         return {name: found[name] for name in columns}
 
-    def combined(
-        self, found: Mapping[str, pd.Series[Any]], columns: Mapping[str, pd.Series[Any]]
-    ) -> dict[str, pd.Series[Any]]:
+    def combined(self, found: Mapping[str, pd.Series], columns: Mapping[str, pd.Series]) -> dict[str, pd.Series]:
         """Return the series of these cells with one value for each time, or for each step of a log."""
         longest = max(found, key=lambda name: len(found[name]))
         if self.repeats is None and self._is_request_log(found[longest], columns[longest]):
@@ -344,14 +342,14 @@ class SeriesTable:
             self.notices.append(Notice("doubtful-time", f"{self.name}: {message}"))
         return result
 
-    def _is_request_log(self, series: pd.Series[Any], cells: pd.Series[Any]) -> bool:
+    def _is_request_log(self, series: pd.Series, cells: pd.Series) -> bool:
         """Return whether all values are 1 and no amounts of CPU, and come at uneven times or in uneven numbers."""
         if not (series == 1).all() or measure_of(str(series.name)) or states_rate(series.name):
             return False
         is_even = not series.index.is_unique and np.ptp(series.index.value_counts()) == 0
         return looks_like_log(series) and not is_even and self._separating_labels(series, cells).empty
 
-    def _one_value_per_time(self, rows: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
+    def _one_value_per_time(self, rows: pd.Series, cells: pd.Series) -> pd.Series:
         """Return the series of these cells with its distinct times in order, by the rule `repeats`.
 
         Raises InputError if the rows belong to several series, or need a rule that the caller has not given.
@@ -384,7 +382,7 @@ class SeriesTable:
             self.notices.append(Notice(READ_AS, f"{self.name}: {merged}", repeated))
         return series
 
-    def _refuse_labels(self, rows: pd.Series[Any], cells: pd.Series[Any], *, can_sum: bool, has_conflict: bool) -> None:
+    def _refuse_labels(self, rows: pd.Series, cells: pd.Series, *, can_sum: bool, has_conflict: bool) -> None:
         """Raise InputError if other columns separate several series. In a conflict, so does any text that differs."""
         labels = self._separating_labels(rows, cells)
         if has_conflict and labels.empty:
@@ -401,7 +399,7 @@ class SeriesTable:
             others["read one series"] = "repeats='merge'" if can_sum else self.advice.call({"series": ""})
         refuse_several_series(self.name, labels, self.advice, others)
 
-    def _separating_labels(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.DataFrame:
+    def _separating_labels(self, series: pd.Series, cells: pd.Series) -> pd.DataFrame:
         """Return the other columns that show that the samples of these cells belong to several series."""
         has_value = series.notna().to_numpy()
         if self.labels.empty or not has_value.any():
@@ -409,7 +407,7 @@ class SeriesTable:
         labels = self.labels.loc[cells.index[has_value], self.labels.columns != cells.name]
         return separating(labels, series.index.to_numpy()[has_value], has_step=self.times.name is None)
 
-    def select(self, column: str | None) -> pd.Series[Any]:
+    def select(self, column: str | None) -> pd.Series:
         """Return the cells of one series. `column` names it, unless it is the only column with numbers."""
         frame = self.values
         is_long = _is_long(frame)
@@ -447,7 +445,7 @@ class SeriesTable:
             )
         return InputError(f"{self.name}: it has {len(choices):,} series: {shown}. {remedy} {self.advice.found}")
 
-    def seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series[float]:
+    def seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series:
         """Return the time of each of the lines, once."""
         times = self._cells(self.times[self.times.index.isin(lines)], numbers, "time")
         if self.days is not None:
@@ -465,14 +463,14 @@ class SeriesTable:
         self.notices.extend(instants.notices)
         return pd.Series(instants.seconds[0], index=times.values.index)
 
-    def _values(self, cells: pd.Series[Any], numbers: NumberFormat, parse: Parser | None, expected: str) -> Numbers:
+    def _values(self, cells: pd.Series, numbers: NumberFormat, parse: Parser | None, expected: str) -> Numbers:
         given = self._cells(cells.mask(cells.astype(str).str.fullmatch(_NO_SAMPLE)), numbers)
         scale = self.scale_of(given.heading) or 1.0
         convert = partial(_load, heading_cores=self.scale or cores_per_unit(given.heading))
         read = (lambda text: parse(text, numbers) / scale) if parse else partial(convert, numbers=numbers)
         return given.non_negative(read, expected) * scale
 
-    def _cells(self, cells: pd.Series[Any], numbers: NumberFormat, field: str = "value") -> Cells:
+    def _cells(self, cells: pd.Series, numbers: NumberFormat, field: str = "value") -> Cells:
         where = "line" if self.separator else "row"
         advice = self.advice.for_cell(field, is_optional=False)
         if field == "value" and cells.dtype.kind == "O" and not _has_numbers(cells.head()):
@@ -530,7 +528,7 @@ def _is_long(frame: pd.DataFrame) -> bool:
     return len(words) == 2 and words[0] in _NAME_HEADINGS and words[1] == "value"
 
 
-def _has_numbers(cells: pd.Series[Any]) -> bool:
+def _has_numbers(cells: pd.Series) -> bool:
     return bool(cells.astype(str).str.match(r"[-+.]?[0-9]").any())
 
 

@@ -109,7 +109,7 @@ def read_export(
     return series, [*quiet, *notices], has_unit
 
 
-def _series_of_columns(columns: Mapping[str, pd.Series[float]], name: str) -> list[ExportedSeries]:
+def _series_of_columns(columns: Mapping[str, pd.Series], name: str) -> list[ExportedSeries]:
     used = {heading: samples.dropna() for heading, samples in columns.items() if not _NOT_USAGE.fullmatch(heading)}
     used = {heading: samples for heading, samples in used.items() if len(samples)}
     if not used:

@@ -21,7 +21,7 @@ from k8slab.limits import PODS
 from k8slab.units import counted
 
 type _Frame = pd.DataFrame
-type _Counts = pd.Series[int]
+type _Counts = pd.Series
 
 _SEPARATORS: Final = ",;\t| "
 _HEADER_SEARCH_LINES: Final = 100
@@ -218,7 +218,7 @@ def _check_swallowed_rows(body: str, header: Header, starts: npt.NDArray[np.int6
             )
 
 
-def strip_cells(frame: pd.DataFrame, rows: pd.Series[bool] | None = None) -> None:
+def strip_cells(frame: pd.DataFrame, rows: pd.Series | None = None) -> None:
     """Remove the spaces around the texts of all rows or of the selected ones, in place."""
     for at in frame.select_dtypes(exclude=["number", "bool"]):
         stripped = frame[at].astype(str).str.strip()

@@ -51,7 +51,7 @@ def csv_text(frame: pd.DataFrame) -> str:
     return text
 
 
-def _plain_cells(column: pd.Series[Any]) -> list[str]:
+def _plain_cells(column: pd.Series) -> list[str]:
     """Return the cells of a column of numbers, or of text that needs no quotes or escapes. Otherwise return none."""
     if column.dtype == np.float64:
         # Compare the bits, because -0.0 equals 0.0.
@@ -84,7 +84,7 @@ def csv_line(cells: Iterable[object]) -> str:
     return line.getvalue().removesuffix("\r\n") + "\n"
 
 
-def _may_hold_formula(column: pd.Series[Any]) -> bool:
+def _may_hold_formula(column: pd.Series) -> bool:
     if column.dtype.kind not in "OU":
         return False
     values = column.cat.categories if column.dtype.name == "category" else column

@@ -57,3 +57,9 @@ def test_a_generator_of_k8slab_is_not_the_users_own():
     plugin = k8slab.score_plugin(Keeping().score)
     first, second = (k8slab.schedule(CLUSTER, PODS, plugin, seed=3) for _ in range(2))  # Neither warns.
     assert first.to_frame().equals(second.to_frame())
+
+
+@pytest.mark.parametrize(("draw", "verdict"), [(random.random, "not distinguishable"), (float, "equal")])
+def test_a_sweep_that_draws_does_not_call_an_unseen_value_equal(draw, verdict):
+    result = k8slab.sweep(lambda size, seed: 0 * draw(), {"size": [1, 2]}, seeds=10, workers=1, progress=False)
+    assert result.differences({"size": 1})["verdict"].tolist() == [verdict]

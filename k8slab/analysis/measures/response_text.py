@@ -15,7 +15,7 @@ def spread_text(sigma: float | None) -> str:
     return "exponential CPU times" if sigma is None else f"log-normal CPU times with a sigma of {sigma:g}"
 
 
-def assumption_sentence(workload: str, total: pd.Series[float], *, sigma: float | None, balancer: str | None) -> str:
+def assumption_sentence(workload: str, total: pd.Series, *, sigma: float | None, balancer: str | None) -> str:
     """Give the p99, the values that were assumed for it, and its range over their usual values."""
     assumed, usual = [], []
     if sigma is None:

@@ -18,7 +18,7 @@ FACT_KEYS: Final = ("random_failures", "random_inputs", "omitted_workflows")
 class RunFacts(NamedTuple):
     """The facts of one run.
 
-    draws   : the names of all that the seed decided
+    draws   : the names of all that it drew at random
     omitted : the result of `omitted_workflows`
     """
 
@@ -28,7 +28,8 @@ class RunFacts(NamedTuple):
     @classmethod
     def of(cls, run: RunRecord) -> RunFacts:
         """Return the facts of a run."""
-        return cls(run.__k8slab_draws__, omitted_workflows(run))
+        unseeded = {"a global generator"} if run.world.deciding_state.has_drawn else set()
+        return cls(run.__k8slab_draws__ | unseeded, omitted_workflows(run))
 
 
 def saved_facts(runs: Iterable[tuple[Any, RunFacts]]) -> dict[str, Any]:

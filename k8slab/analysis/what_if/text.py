@@ -122,7 +122,7 @@ def sections(answer: Answer) -> list[Section]:
     return [section for section in found if section.size]
 
 
-def table_section(title: str, frame: pd.DataFrame, reasons: pd.Series[str] | None = None) -> Section:
+def table_section(title: str, frame: pd.DataFrame, reasons: pd.Series | None = None) -> Section:
     """Return a frame as a section, without its empty columns."""
     text = frame.astype(object).where(frame.notna(), "").astype(str)
     text = text.loc[:, (text != "").any()]

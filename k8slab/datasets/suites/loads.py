@@ -41,7 +41,7 @@ class ServiceLoad:
         """The replicas that are ready at time 0."""
         return max(1, -(-int(self.cpu_milli[0]) // _INITIAL_MILLI_PER_REPLICA))
 
-    def to_series(self) -> pd.Series[float]:
+    def to_series(self) -> pd.Series:
         """Return the load in cores by the time in seconds, for the `load` of a Deployment."""
         # The last value is repeated at the end of the run, so that the samples cover a long last step.
         cores = np.append(self.cpu_milli, self.cpu_milli[-1]) / 1000

@@ -4,7 +4,7 @@ import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 lazy import pandas as pd
 
@@ -60,7 +60,7 @@ class TableAdvice:
         ]
         return f"{call} ({' '.join(options)})" if self.flag and options else call
 
-    def choices(self, name: str, columns: Mapping[str, pd.Series[Any]]) -> str:
+    def choices(self, name: str, columns: Mapping[str, pd.Series]) -> str:
         """Return the call that reads a field from each of some columns, and that column's first cell above 0."""
         return ", or ".join(
             f"{self.call({name: heading})} for {show_cell(first_above_zero(cells))}"

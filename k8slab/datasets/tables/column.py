@@ -16,7 +16,7 @@ from k8slab.errors import InputError
 from k8slab.files.data_frames import as_printed
 from k8slab.units import counted
 
-type _Series = pd.Series[Any]
+type _Series = pd.Series
 
 type Mask = npt.NDArray[np.bool_]
 type Numbers = npt.NDArray[np.float64]
@@ -79,7 +79,7 @@ class Cells:
         return f"{self.locate(row)}: {self.heading} is {show_cell(self.values.iloc[row])}"
 
     @cached_property
-    def distinct(self) -> tuple[npt.NDArray[np.intp], pd.Index[Any]]:
+    def distinct(self) -> tuple[npt.NDArray[np.intp], pd.Index]:
         """The code of each row, which is -1 for an empty cell, and the distinct cells."""
         try:
             codes, cells = self.values.factorize()
@@ -91,7 +91,7 @@ class Cells:
         self,
         parse: Callable[[str], float] = float,
         expected: str = "a number",
-        parse_many: Callable[[pd.Index[str]], Numbers] | None = None,
+        parse_many: Callable[[pd.Index], Numbers] | None = None,
     ) -> Numbers:
         """Return finite numbers, with NaN for empty cells.
 
@@ -117,7 +117,7 @@ class Cells:
         return values
 
     def _distinct_numbers(
-        self, parse: Callable[[str], float], parse_many: Callable[[pd.Index[str]], Numbers] | None
+        self, parse: Callable[[str], float], parse_many: Callable[[pd.Index], Numbers] | None
     ) -> Numbers:
         """Return the number of each distinct cell: NaN for a text such as "unknown", and infinity if it is invalid.
 
@@ -155,31 +155,31 @@ def shares(cells: Cells, *, is_percent: bool = False) -> Numbers:
     return np.where(is_percent or has_percent_sign(cells.values), numbers / 100, numbers)
 
 
-def has_percent_sign(cells: pd.Series[Any]) -> Mask:
+def has_percent_sign(cells: pd.Series) -> Mask:
     """Return which cells end in %."""
     if cells.dtype.kind != "O":
         return np.zeros(len(cells), dtype=np.bool_)
     return np.asarray(cells.astype(str).str.endswith("%", na=False), dtype=np.bool_)
 
 
-def without_placeholders(cells: pd.Series[Any], words: Container[str] = MISSING) -> pd.Series[Any]:
+def without_placeholders(cells: pd.Series, words: Container[str] = MISSING) -> pd.Series:
     """Return samples with an empty cell for each text such as "<unknown>" or "N/A"."""
     if cells.dtype.kind != "O":
         return cells
     return cells.mask(cells.isin([text for text in cells.astype(str).unique() if str(text).strip().lower() in words]))
 
 
-def without_infinity(cells: pd.Series[Any]) -> pd.Series[Any]:
+def without_infinity(cells: pd.Series) -> pd.Series:
     """Return a column of optional limits with an empty cell for each infinity, which means no limit."""
     return without_placeholders(cells.mask(cells.isin([np.inf])) if cells.dtype.kind in "fO" else cells, _INFINITY)
 
 
-def is_above_zero(cells: pd.Series[Any]) -> Mask:
+def is_above_zero(cells: pd.Series) -> Mask:
     """Return which cells have a digit other than 0."""
     return np.asarray(cells.astype(str).str.contains("[1-9]", na=False), dtype=np.bool_)
 
 
-def first_above_zero(cells: pd.Series[Any]) -> Any:
+def first_above_zero(cells: pd.Series) -> Any:
     """Return the cell on which an error shows its choices, because all of them give the same for 0."""
     return cells.iloc[int(np.argmax(is_above_zero(cells)))] if len(cells) else None
 

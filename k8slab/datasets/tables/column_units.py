@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Collection
 from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 lazy import pandas as pd
@@ -192,7 +192,7 @@ def heading_words(heading: str) -> list[str]:
     return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower())
 
 
-def stated_time_unit(where: str, heading: str, cells: pd.Series[Any], unit_call: Callable[[str], str]) -> str:
+def stated_time_unit(where: str, heading: str, cells: pd.Series, unit_call: Callable[[str], str]) -> str:
     """Like `stated_unit`, for times. Plain numbers under a heading with another unit of time are never seconds."""
     if unit := heading_unit(heading, TIME_UNITS):
         return unit
@@ -203,7 +203,7 @@ def stated_time_unit(where: str, heading: str, cells: pd.Series[Any], unit_call:
     return ""
 
 
-def time_unit_choices(word: str, cells: pd.Series[Any], unit_call: Callable[[str], str]) -> str:
+def time_unit_choices(word: str, cells: pd.Series, unit_call: Callable[[str], str]) -> str:
     """Return the calls for a `time_word` and for seconds, with their results, or "" if no cell needs a unit."""
     texts = cells.dropna().drop_duplicates().astype(str)
     numbers = texts[texts.str.fullmatch(_PLAIN_NUMBER)]

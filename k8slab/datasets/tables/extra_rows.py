@@ -3,7 +3,7 @@
 import re
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
@@ -30,7 +30,7 @@ _SPREADSHEET_ERROR: Final = r"#(?:N/A|[A-Z/0]+[!?])"
 _KUBERNETES_NAME: Final = re.compile(r"[a-z0-9.-]+")
 
 
-def _text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -> dict[str, list[tuple[int, str]]]:
+def _text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index) -> dict[str, list[tuple[int, str]]]:
     """Return the line and first cell of the comments, rules, repeated headers, footnotes and sums, by kind.
 
     `typed` holds the lines that `save` did not write. Only those can be comments or rules.
@@ -66,7 +66,7 @@ def _text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -
 
 
 def data_rows(
-    frame: pd.DataFrame, header: Header, name: str, typed: pd.Index[int] | None = None
+    frame: pd.DataFrame, header: Header, name: str, typed: pd.Index | None = None
 ) -> tuple[pd.DataFrame, list[Notice]]:
     """Return the rows that are no text, with one column for each heading, and notices of the others.
 
@@ -87,7 +87,7 @@ def data_rows(
     return frame, [notice for kind, rows in kinds.items() for notice in skipped_rows(name, kind, rows)]
 
 
-def check_short_rows(table: Table, lines: pd.Index[int], widths: pd.Series[int], *, is_error: bool) -> None:
+def check_short_rows(table: Table, lines: pd.Index, widths: pd.Series, *, is_error: bool) -> None:
     """Report or refuse the rows in these lines that end before the last heading, other than a stamp."""
     needed = max((at + 1 for at, text in enumerate(table.written) if text and not Stamp.parse(text)), default=0)
     short = widths[widths < needed]
@@ -102,7 +102,7 @@ def check_short_rows(table: Table, lines: pd.Index[int], widths: pd.Series[int],
     table.notices.append(Notice("short-rows", message, len(short)))
 
 
-def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[int]) -> None:
+def drop_total_rows(table: Table, first_column: pd.Series, typed: pd.Index) -> None:
     """Remove and report the rows of totals. Their label is in the name column, or else in `first_column`.
 
     A label that is also a valid name, such as "sum", counts only on a last row that holds the sums of the others.

@@ -259,7 +259,7 @@ def parquet_frame(
         raise InputError(f"cannot read {what} from {name!r}: the file is truncated, corrupt or not Parquet") from error
 
 
-def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series[int], text: str) -> None:
+def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series, text: str) -> None:
     if stamp.missing_rows(numbers, table.origin, ends_with_newline=text.endswith(("\n", "\r"))):
         raise InputError(
             f"{table.origin}: the file was saved with {counted(stamp.rows, 'row')} but ends after {len(numbers):,}, so "

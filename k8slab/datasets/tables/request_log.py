@@ -1,7 +1,7 @@
 """Tell a log with one row per request from a table of samples, and add up its rows in each step."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 lazy import pandas as pd
@@ -17,8 +17,8 @@ _MAX_SUMS: Final = 5 * 10**7
 
 
 def sums_by_step(
-    found: Mapping[str, pd.Series[Any]], name: str, step_ns: int | None, empty: float
-) -> dict[str, pd.Series[Any]] | None:
+    found: Mapping[str, pd.Series], name: str, step_ns: int | None, empty: float
+) -> dict[str, pd.Series] | None:
     """Return the sum of each series in each step, or None for a table of samples. All are indexed by seconds.
 
     The steps start at multiples of their length, and one without a row gets the value `empty`.
@@ -46,7 +46,7 @@ def sums_by_step(
     }
 
 
-def looks_like_log(rows: pd.Series[Any]) -> bool:
+def looks_like_log(rows: pd.Series) -> bool:
     """Return whether values by second seem to be requests, or of several sources. A sum needs less evidence."""
     rows = rows.dropna()
     distinct_us = np.unique(np.rint(rows.index.to_numpy() * _SECOND_US).astype(np.int64))
@@ -68,7 +68,7 @@ def looks_like_log(rows: pd.Series[Any]) -> bool:
     return not is_sampled
 
 
-def may_be_log(rows: pd.Series[Any]) -> bool:
+def may_be_log(rows: pd.Series) -> bool:
     """Like `looks_like_log`, but also if all values are 1 and any time repeats, since each row could be a request."""
     rows = rows.dropna()
     return bool((rows == 1).all() and not rows.index.is_unique) or looks_like_log(rows)

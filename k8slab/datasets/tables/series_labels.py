@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 lazy import pandas as pd
@@ -28,12 +28,12 @@ _SAMPLED_CELLS: Final = 100
 _SHOWN_SERIES: Final = 5
 
 
-def is_identifier(cells: pd.Series[Any]) -> bool:
+def is_identifier(cells: pd.Series) -> bool:
     """Return whether a column has the heading of an identifier, and does not start with fractional amounts."""
     return _IDENTIFIER.search(str(cells.name)) is not None and not _has_fractions(cells)
 
 
-def _has_fractions(cells: pd.Series[Any]) -> bool:
+def _has_fractions(cells: pd.Series) -> bool:
     return bool(cells.dropna().head(_SAMPLED_CELLS).astype(str).str.fullmatch(r"\d*[.,]\d*[1-9]\d*").any())
 
 
@@ -56,7 +56,7 @@ def separating(labels: pd.DataFrame, seconds: Numbers, *, has_step: bool = False
     ]
 
 
-def _separates(cells: pd.Series[Any], seconds: Numbers, has_step: bool) -> bool:
+def _separates(cells: pd.Series, seconds: Numbers, has_step: bool) -> bool:
     """Return whether the values of a column label series that overlap in time.
 
     A column that only describes the samples of one series, such as a status or a weekday, does not. With `has_step`,

@@ -6,7 +6,7 @@ column that numbers the rows; in Parquet it is metadata. It is not a checksum, b
 
 import re
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 lazy import pandas as pd
@@ -45,7 +45,7 @@ class Stamp:
         match = _STAMP.fullmatch(str(text).strip().lower())
         return cls(int(match[1]), match[2] or "", tuple(match[3].split("+")) if match[3] else ()) if match else None
 
-    def missing_rows(self, column: pd.Series[Any], name: str, *, ends_with_newline: bool) -> int:
+    def missing_rows(self, column: pd.Series, name: str, *, ends_with_newline: bool) -> int:
         """Return the number of rows that a CSV file lacks at its end. Raises InputError if it ends inside a row.
 
         Truncation leaves the row numbers 1, 2, ..., k. Any other sequence is the result of an edit.

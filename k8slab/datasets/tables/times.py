@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import date
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 lazy import pandas as pd
@@ -343,7 +343,7 @@ def check_seconds(cells: Cells, seconds: Numbers) -> Numbers:
     return seconds
 
 
-def _clocks(texts: pd.Index[str]) -> Numbers:
+def _clocks(texts: pd.Index) -> Numbers:
     """Return the seconds of "02:30:00" and "1-02:30:00", the usual forms in large logs, and NaN for other texts."""
     is_clock = np.asarray(texts.str.fullmatch(_PLAIN_CLOCK), dtype=np.bool_)
     padded = "".join([text.rjust(12, "0") for text in texts[is_clock].tolist()])
@@ -462,7 +462,7 @@ def _read_clocks(cells: Cells, days: dict[_Day, int]) -> tuple[Ints, Numbers]:
     return codes, clocks
 
 
-def _read_iso_dates(values: pd.Series[Any]) -> Numbers:
+def _read_iso_dates(values: pd.Series) -> Numbers:
     """Return the seconds of typed dates and of most ISO 8601 texts, and NaN for other cells."""
     if values.dtype.kind != "M":
         values = values.astype(str).mask(values.isna())

@@ -25,8 +25,8 @@ _REMEDY: Final = (
 
 
 def read_stages(
-    rows: JobRows, jobs: pd.Series[str], cells: pd.Series[str], workflows: pd.Series[str]
-) -> tuple[pd.Series[str], dict[str, Any]]:
+    rows: JobRows, jobs: pd.Series, cells: pd.Series, workflows: pd.Series
+) -> tuple[pd.Series, dict[str, Any]]:
     """Like `read_parents`, for jobs that form workflows. Return the names of the jobs, and their further columns.
 
     The jobs of one workflow that share a name are a stage, and a child waits for all of them.
@@ -42,9 +42,7 @@ def read_stages(
     return stages, columns
 
 
-def read_parents(
-    rows: JobRows, jobs: pd.Series[str], cells: pd.Series[str], *, has_stages: bool = False
-) -> list[str | None]:
+def read_parents(rows: JobRows, jobs: pd.Series, cells: pd.Series, *, has_stages: bool = False) -> list[str | None]:
     """Return the parents of each row, without the jobs that were dropped. Call this after the last `rows.drop`."""
     names = jobs.fillna("").tolist()
     known = set(names)

@@ -194,7 +194,7 @@ class JobRows:
         self.kept &= first == np.arange(len(self))
         return tasks.reset_index(drop=True)
 
-    def _unique(self, identifiers: pd.Series[Any]) -> pd.Series[str]:
+    def _unique(self, identifiers: pd.Series) -> pd.Series:
         # Integers are compared faster than their texts.
         is_unique = (identifiers if self.kept.all() else identifiers[self.kept]).is_unique
         identifiers = identifiers.astype(str) if identifiers.dtype == np.int64 else identifiers

@@ -93,7 +93,7 @@ class TraceTable(Table):
     def _may_hold(self, column: Column, position: int) -> bool:
         return column.name != "nodes" or self._holds_numbers(position)  # Otherwise it lists the names of nodes.
 
-    def strings(self, heading: str, *, keep: bool = False) -> pd.Series[str]:
+    def strings(self, heading: str, *, keep: bool = False) -> pd.Series:
         """Return a column as strings, with missing values for empty cells."""
         return as_texts(self.column(heading, keep=keep))
 
@@ -153,7 +153,7 @@ def _has_integer_keys(text: str, header: Header) -> bool:
     return header.end > 0 and text[header.end - 1] == "\n" and not other_start.search(text, header.end - 1)
 
 
-def as_texts(cells: Cells) -> pd.Series[str]:
+def as_texts(cells: Cells) -> pd.Series:
     """Return a column as strings, with missing values for empty cells."""
     if cells.values.dtype == np.int64:
         return cells.values.astype(str)
@@ -164,7 +164,7 @@ def as_texts(cells: Cells) -> pd.Series[str]:
     return pd.Series(np.array([*map(cell_text, values.tolist()), None], dtype=object)[codes])
 
 
-def as_labels(cells: Cells) -> pd.Series[str]:
+def as_labels(cells: Cells) -> pd.Series:
     """Like `as_texts`, with missing values for blank strings too, which a data frame can hold."""
     texts = as_texts(cells)
     is_blank = texts.str.strip() == ""

@@ -44,7 +44,7 @@ class _ListedSeries(list[Mapping[str, Any]]):
     warnings: tuple[str, ...] = ()
 
 
-def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
+def series_of(responses: Iterable[Any], origin: str) -> pd.Series:
     """Join the responses for parts of a time range. They must hold one time series.
 
     A response is the server's whole answer, or the list of series that ``promtool query range -o json`` prints.
@@ -216,7 +216,7 @@ def _samples_by_labels(responses: Iterable[Any], origin: str) -> dict[str, list[
     return samples_by_labels
 
 
-def _series(samples: list[Any], origin: str) -> pd.Series[float]:
+def _series(samples: list[Any], origin: str) -> pd.Series:
     times_s, values = np.array([_parse_sample(sample, origin) for sample in samples]).reshape(-1, 2).T
     # Prometheus stores whole milliseconds.
     index = pd.to_datetime(np.rint(times_s * 1000).astype(np.int64), unit="ms", utc=True).as_unit("ns")

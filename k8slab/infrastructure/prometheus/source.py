@@ -121,9 +121,7 @@ class PrometheusSource:
     def __repr__(self) -> str:
         return f"PrometheusSource({self.url!r})"
 
-    def query_range(
-        self, query: str, start: Time, end: Time | None = None, step: str | float = "1m"
-    ) -> pd.Series[float]:
+    def query_range(self, query: str, start: Time, end: Time | None = None, step: str | float = "1m") -> pd.Series:
         """Evaluate a query over a time range. A range of more than 11,000 points takes several requests.
 
         Parameters
@@ -152,7 +150,7 @@ class PrometheusSource:
         AccessDenied
             If the server rejects the credentials.
         """
-        series: pd.Series[float] = self._evaluate(query, start, end, step, series_of)
+        series: pd.Series = self._evaluate(query, start, end, step, series_of)
         if series.name is not None:  # A stored metric's name says whether it is a counter, and may state its unit.
             series.attrs["prometheus"] = {"query": query, "metric": series.name, "sum": float(series.sum())}
         return series.rename(query)

@@ -1,7 +1,7 @@
 """Convert the samples of a recorded load to cores, by what the name of their series says about them."""
 
 import re
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 lazy import pandas as pd
@@ -26,7 +26,7 @@ COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
 
 
-def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores: float, *, is_given: bool) -> Floats:
+def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: float, *, is_given: bool) -> Floats:
     """Return the demand at each sample of a series, with NaN where `values` has it. `given_cores` is cpu_per_unit."""
     name = _measured_name(series)
     if _COUNTER_NAME.fullmatch(name):
@@ -79,7 +79,7 @@ def other_unit(heading: str, *, is_large: bool = False) -> str:
     return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
 
 
-def _measured_name(series: pd.Series[Any]) -> str:
+def _measured_name(series: pd.Series) -> str:
     """Return the name of a series, or that of its stored metric if it is an unchanged result of `query_range`."""
     origin = series.attrs.get("prometheus")
     # pandas passes `attrs` on to derived series, such as a rate that the caller has computed from a counter.
@@ -87,7 +87,7 @@ def _measured_name(series: pd.Series[Any]) -> str:
     return str(origin["metric"] if origin and is_unchanged else series.name)
 
 
-def named_as_cores(series: pd.Series[Any]) -> pd.Series[Any]:
+def named_as_cores(series: pd.Series) -> pd.Series:
     """Return a series that is already in cores without its name, which may state another unit. A counter keeps it."""
     return series if _COUNTER_NAME.fullmatch(str(series.name)) else series.rename(None)
 

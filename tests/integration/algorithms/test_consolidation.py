@@ -89,8 +89,7 @@ def test_consolidation_equals_a_plain_loop(seed, threshold):
     rng = np.random.default_rng(seed)
     walk = rng.normal(-0.5, 0.6, (VMS, 1)) + rng.normal(0, 0.15, (VMS, STEPS)).cumsum(axis=1)
     used = (2500 / (1 + np.exp(-walk))).astype(int) + 10
-    # In the plain loop, each step sees its own sample, so the sample comes just before the call.
-    times = np.tile((np.arange(STEPS) * STEP_S - 1e-6).clip(min=0), VMS)
+    times = np.tile(np.arange(STEPS) * STEP_S, VMS)
     usage = pd.DataFrame({"pod": np.repeat(VM_NAMES, STEPS), "time": times, "cpu_milli": used.ravel()})
     simulation = k8slab.Simulation(cluster, vms, usage=usage, controllers=[Consolidate(threshold)], reporters=[energy])
     run = simulation.run(STEPS * STEP_S - 1)

@@ -236,3 +236,10 @@ def test_recorded_memory_warns_if_a_load_replaces_the_samples_of_cpu():
     web = sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, load=sim.Load(cpu=2))
     with pytest.warns(InputWarning, match="in step with the samples of the pods' usage"):
         k8slab.Simulation(nodes(1), web, usage=usage, controllers=[Track("5m")]).run("1h")
+
+
+def test_scrape_misses_no_sample_of_a_pod_without_a_workload():
+    pod = k8slab.Workload.from_frame({"pod": ["vm"], "cpu": 4, "memory": "1Gi"})
+    usage = pd.DataFrame({"pod": "vm", "time": CORES.index, "cpu": CORES})
+    run = k8slab.Simulation(nodes(1), pod, usage=usage, controllers=[Reader()]).run("5h")
+    assert run.controllers["Reader"].cores[:-1] == CORES.tolist()[1:]

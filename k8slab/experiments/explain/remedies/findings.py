@@ -150,7 +150,7 @@ class Findings:
             further_high_percent=spread.high_percent,
         )
 
-    def _who(self, longer_ns: pd.Series[float]) -> str:
+    def _who(self, longer_ns: pd.Series) -> str:
         """Count the pods or jobs that wait longer, and name the pod or job whose wait grows most."""
         if not len(longer_ns):
             return ""

@@ -433,7 +433,7 @@ class Plan(Answer):
             subjects.append("CPU at peaks")
         return [Fact(f"It gives up {joined(dict.fromkeys(subjects))}.")] if self._losses() else []
 
-    def _count_by_group(self, nodes: pd.DataFrame) -> pd.Series[int]:
+    def _count_by_group(self, nodes: pd.DataFrame) -> pd.Series:
         """Count nodes by node group, or else by instance type. The column like names the node whose group counts."""
         names = self.group_names or {}
         pairs = zip(nodes["like"], nodes["instance_type"], strict=True)

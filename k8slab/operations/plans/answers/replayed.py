@@ -75,7 +75,7 @@ class Replayed:
     def _autoscaled(self) -> pd.DataFrame:
         return self.frame[self.frame["max_replicas"].notna()]
 
-    def _added(self, column: str) -> pd.Series[Any]:
+    def _added(self, column: str) -> pd.Series:
         """Return by how much the new requests raise a column for each workload, or 0 where they do not raise it."""
         return (self.frame[column] - self.frame[f"old_{column}"]).clip(lower=0)
 

@@ -38,7 +38,7 @@ class CpuShortage:
             self._percent = self._by_pod()
             self._percent[pods] = np.maximum(self._percent[pods], 100 * (1 - got / wanted[is_affected]))
 
-    def by_subject(self, subjects: np.ndarray) -> pd.Series[float]:
+    def by_subject(self, subjects: np.ndarray) -> pd.Series:
         """Return the highest percentage of each subject, given the subject of every pod."""
         return pd.Series(self._by_pod()).groupby(subjects).max()
 
