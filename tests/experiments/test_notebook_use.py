@@ -72,8 +72,7 @@ def test_index_names_the_rows_unless_a_column_does():
     assert list(k8slab.Cluster.from_frame(NODES.assign(node=["c", "d"])).names) == ["c", "d"]
     jobs = PODS.assign(submit=0, duration=5)
     assert k8slab.datasets.load_trace(jobs).jobs["job"].tolist() == ["x", "y"]
-    with pytest.raises(k8slab.errors.InputError, match="no column 'node'"):
-        k8slab.Cluster.from_frame(NODES.reset_index(drop=True))
+    assert list(k8slab.Cluster.from_frame(NODES.reset_index(drop=True)).names) == ["node-0", "node-1"]
 
 
 @pytest.mark.long

@@ -69,8 +69,8 @@ def test_trace_as_workload_shows_the_right_call():
         k8slab.Simulation(CLUSTER, trace)
 
 
-def test_frame_as_the_file_of_a_load_shows_the_right_type():
-    with pytest.raises(InputError, match="a Series for a load"):
+def test_frame_without_the_columns_of_a_load_shows_how_to_name_them():
+    with pytest.raises(InputError, match=r"Found: at, node, duration.*columns="):
         sim.RecordedLoad.from_file(LOG)
 
 

@@ -61,9 +61,12 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
         text, origin, skipped = table_text(
             content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping.names
         )
-        reject_kubectl_text(text, origin, allow_usage=layout.what in ("node", "pod"))
         # The output of kubectl top is saved under any name.
-        if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage or mapping):
+        is_table = (
+            not isinstance(source, str | PathLike) or _TABLE_NAME.fullmatch(name) or layout.holds_usage or mapping
+        )
+        reject_kubectl_text(text, origin, allow_usage=bool(is_table) and layout.what in ("node", "pod"))
+        if not is_table:
             raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt, .xlsx)")
         table = parse_table(text, layout, origin, mapping)
         table.source = name

@@ -11,7 +11,7 @@ import yaml
 import k8slab
 from k8slab import Cluster, Workload, read_inputs
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 from tests.support.kubernetes.dumps import dump, node, pod
 from tests.support.paths import ROOT
 
@@ -139,15 +139,15 @@ def test_scrape_of_kube_state_metrics_is_refused_with_the_remedy(tmp_path, name,
 )
 def test_kubectl_text_is_refused_with_the_command_that_works(tmp_path, name, command, text):
     (tmp_path / name).write_text(text, encoding="utf-16")
-    with pytest.raises(InputError, match=f"`kubectl {command}`.* Run: kubectl get nodes,pods -A -o json"):
+    with pytest.raises(InputError, match=f"`kubectl {command}`.*kubectl get nodes,pods -A -o json"):
         read_inputs(tmp_path / name)
 
 
-def test_usage_is_refused_as_node_sizes_and_read_as_requests_with_a_warning():
-    with pytest.raises(InputError, match="not node sizes"):
+def test_usage_is_refused_as_node_sizes_and_as_requests():
+    with pytest.raises(InputError, match="not the sizes of nodes"):
         Cluster.load(io.StringIO("NAME,CPU(cores),MEMORY(bytes)\na,1200m,4100Mi\n"))
-    with pytest.warns(InputWarning, match="current usage.*read as requests"):
-        assert len(Workload.load(io.StringIO("NAME   CPU(cores)   MEMORY(bytes)\nweb   12m   41Mi\n"))) == 1
+    with pytest.raises(InputError, match=r"current usage.*not requests"):
+        Workload.load(io.StringIO("NAME   CPU(cores)   MEMORY(bytes)\nweb   12m   41Mi\n"))
     assert len(Cluster.load(io.StringIO("NAME   CPU   MEMORY   AGE\na      4     8Gi      3d\n"))) == 1
 
 
