@@ -2,7 +2,9 @@
 
 import gc
 import threading
+import time
 import weakref
+from contextlib import nullcontext
 
 import numpy as np
 import pytest
@@ -198,3 +200,46 @@ def test_explain_scores_with_a_plugin_that_only_logs_and_leaves_its_log():
     run = simulation(plugin).run("1m", progress=False)
     assert "by 19" in run.explain(run.frames.pods["pod"].iloc[0]).text
     assert plugin.log == [1] * 4
+
+
+class Timing(RoundRobin):
+    """A controller and a plugin whose state no repetition reaches again."""
+
+    period = "1m"
+
+    def score(self, free_cpu_milli, score):
+        super().score(free_cpu_milli, score)
+        self.called_ns = time.perf_counter_ns()
+
+    def reconcile(self, cluster, actions):
+        pass
+
+
+def test_a_fork_whose_controller_would_differ_is_refused():
+    agent = Timing()
+    run = simulation(agent, agent).start("5m", progress=False).advance("1m")
+    with pytest.raises(StateConflict, match="cannot fork"):
+        run.fork()
+    assert nodes(run.finish()) == "abca"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_stepped", [False, True])
+@pytest.mark.parametrize("new_sign", [1, -1])
+def test_a_change_that_compiled_code_misses_is_refused(is_stepped, new_sign):
+    sign = np.ones(1)
+
+    @k8slab.node_score
+    def roomy(node, pod):
+        return sign[0] * node.free_cpu_milli
+
+    class Tuner:
+        period = "1m"
+
+        def reconcile(self, cluster, actions):
+            sign[0] = new_sign
+
+    inputs = k8slab.Simulation(CLUSTER, WEB, policy=roomy, controllers=[Tuner()])
+    with pytest.raises(StateConflict, match="roomy. changed") if new_sign < 0 else nullcontext():
+        run = inputs.start("2m", progress=False).finish() if is_stepped else inputs.run("2m", progress=False)
+        assert nodes(run) == "abca"
