@@ -240,6 +240,6 @@ def test_a_change_that_compiled_code_misses_is_refused(is_stepped, new_sign):
             sign[0] = new_sign
 
     inputs = k8slab.Simulation(CLUSTER, WEB, policy=roomy, controllers=[Tuner()])
-    with pytest.raises(StateConflict, match="roomy. changed") if new_sign < 0 else nullcontext():
+    with pytest.raises(StateConflict, match=r"roomy. changed") if new_sign < 0 else nullcontext():
         run = inputs.start("2m", progress=False).finish() if is_stepped else inputs.run("2m", progress=False)
         assert nodes(run) == "abca"

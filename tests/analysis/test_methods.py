@@ -230,7 +230,10 @@ def test_renamed_policies_have_their_parameters():
         "MostAllocated (weight = 1, resources = (cpu = 1, gpu = 5))"
         in placement(policy=packing(cpu=1, gpu=5)).methods()
     )
-    assert "orders jobs by aging (weight = 2, code " in replay(queues=partial(aging, weight=2)).methods()
+    assert (
+        "policy aging orders jobs by a custom function (weight = 2, "
+        in replay(queues=partial(aging, weight=2)).methods()
+    )
 
 
 @pytest.mark.long

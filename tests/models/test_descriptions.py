@@ -3,6 +3,7 @@
 import warnings
 
 import numpy as np
+import pandas as pd
 import pytest
 lazy from sklearn.linear_model import Ridge
 lazy from sklearn.pipeline import make_pipeline
@@ -63,7 +64,9 @@ def counterfactual(task, agent, rival):
     [(None, False), ({"period": "1m", "sync_offset": 0}, False), ({"period": "1m", "sync_offset": "10s"}, True)],
 )
 def test_agent_is_favored_only_against_an_autoscaler_that_acts_at_other_times(study, flags, is_favored):
-    task = make("Autoscaling", until="40m")
+    # Each sample comes just before a call, so no scrape misses it.
+    load = pd.Series(np.resize([4, 9], 41), index=(60 * np.arange(41) - 1).clip(min=0))
+    task = make("Autoscaling", workload=sim.Deployment("web", {"cpu": 1}, replicas=8, load=load), until="40m")
     agent = task.as_controller(lambda observation, mask: min(int(65 * observation[3]) + 1, 50))
     rival = task.autoscaler if flags is None else sim.HorizontalAutoscaler("web", 1, 50, target=50, flags=flags)
     with warnings.catch_warnings(record=True) as caught:

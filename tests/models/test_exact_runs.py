@@ -45,11 +45,13 @@ def test_comparison_has_a_caveat_only_with_one_seed(seeds, tmp_path):
     assert has_caveat(result) == has_caveat(k8slab.load(tmp_path / "result")) == (seeds == 1)
 
 
-def test_rerun_of_a_sampling_model_warns():
+def test_model_that_samples_from_the_global_generator_is_not_exact():
     policy = policy_of(sampling_model())
-    result = k8slab.compare(CLUSTER, WORKLOAD, ["worst-fit", policy], seeds=1)
-    with pytest.warns(RuntimeWarning, match="does not match the manifest"):
-        assert has_caveat(k8slab.rerun(result.manifest(), CLUSTER, WORKLOAD, policies=[policy]))
+    with pytest.warns(k8slab.InputWarning, match="'learned' draws random numbers"):
+        result = k8slab.compare(CLUSTER, WORKLOAD, ["worst-fit", policy], seeds=1)
+    assert "(exact" not in result.text
+    with pytest.warns(k8slab.InputWarning), pytest.warns(RuntimeWarning, match="does not match the manifest"):
+        k8slab.rerun(result.manifest(), CLUSTER, WORKLOAD, policies=[policy])
 
 
 @pytest.mark.parametrize("seeds", [1, 2])

@@ -92,7 +92,7 @@ def test_speed_that_cannot_reach_the_copy_is_reported():
             return scheduler.gain
 
     cluster, jobs = pool(1, job=["a"])
-    with pytest.warns(InputWarning, match="refers to another Scheduler than the copy that queue custom calls"):
+    with pytest.warns(InputWarning, match="refers to another Scheduler than the copy that queue Scheduler calls"):
         k8slab.replay(jobs, cluster, QueuePolicy(allocate=scheduler), speed=Speed())
 
 
@@ -114,7 +114,7 @@ def test_hooks_are_called_between_rounds_and_the_copy_can_be_read():
     scheduler = Scheduler()
     hooks = {"on_arrival": partial(scheduler.hear, "arrived"), "on_completion": partial(scheduler.hear, "completed")}
     queue = QueuePolicy(allocate=scheduler, every=60, **hooks)
-    result = k8slab.replay(*pool(2, job=["a", "b"], submit=[0, 20])[::-1], [queue]).runs["custom"]
+    result = k8slab.replay(*pool(2, job=["a", "b"], submit=[0, 20])[::-1], [queue]).runs["Scheduler"]
     expected = [("arrived", "a", 0), ("arrived", "b", 20), ("completed", "a", 100), ("completed", "b", 160)]
     assert (result.allocator.heard, scheduler.heard) == (expected, [])
 
