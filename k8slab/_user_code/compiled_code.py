@@ -14,11 +14,11 @@ import numpy as np
 
 from k8slab._user_code.autoreload import reloaded
 from k8slab._user_code.fingerprint import Fingerprinter
-from k8slab._user_code.foreign_code import check_runnable
 from k8slab._user_code.frozen_code import FunctionCopier, copy_of_data
 from k8slab._user_code.function_copies import original_of
 from k8slab._user_code.source_code import called_functions, is_helper_of, loaded_values, values_read
 from k8slab._user_code.user_values import code_in, is_users, variables_of
+lazy from k8slab._user_code.foreign_code import check_runnable
 lazy from k8slab.kernels._numba import user_functions
 lazy from k8slab.kernels._numba.callbacks import inlined
 lazy from k8slab.kernels._numba.user_functions import definition_of

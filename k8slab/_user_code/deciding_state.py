@@ -4,14 +4,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from k8slab._user_code.global_draws import GlobalDraws
 from k8slab._user_code.named_values import named_values
 from k8slab._user_code.random_use import has_own_generator, random_notice, reachable_functions
 from k8slab._user_code.run_code import content_hash
-from k8slab._user_code.start_state import written_names
 from k8slab._user_code.user_values import changeable_values, code_in
 from k8slab.domain.notices import emit_warnings
 from k8slab.units import joined
+lazy from k8slab._user_code.global_draws import GlobalDraws
+lazy from k8slab._user_code.start_state import written_names
 
 
 class DecidingState:

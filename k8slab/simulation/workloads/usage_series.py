@@ -15,10 +15,10 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.kernels.runtime.usage_samples import add_integrals, current_samples, list_steps
-from k8slab.simulation.workloads.scrape_ties import scraped_track_times_ns
 from k8slab.state.migrations import Migrations
 from k8slab.state.tables import Column
 lazy from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.workloads.scrape_ties import scraped_track_times_ns
 
 
 class Track(NamedTuple):
