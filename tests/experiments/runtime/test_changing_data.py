@@ -7,7 +7,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
-from k8slab.errors import InputWarning, PluginError
+from k8slab.errors import InputWarning, PluginError, StateConflict
 
 pytestmark = [pytest.mark.long, pytest.mark.compiled]
 
@@ -199,7 +199,7 @@ def test_data_that_breaks_a_plugin_raises_its_error():
 
 
 @pytest.mark.parametrize(("index", "until"), [(1, "1h"), (1999, "30m")], ids=["restored", "far"])
-def test_per_node_plugin_warns_in_each_run(index, until):
+def test_change_for_a_per_node_plugin_is_refused_in_each_run(index, until):
     carbon = np.zeros(2000)
     greenest = k8slab.node_score(lambda node, pod: -carbon[int(node.pod_count)])
 
@@ -208,9 +208,8 @@ def test_per_node_plugin_warns_in_each_run(index, until):
 
     for _ in range(2):
         change(0)
-        with pytest.warns(InputWarning, match="carbon") as caught:
+        with pytest.raises(StateConflict, match="carbon"):
             k8slab.Simulation(CLUSTER, STREAM, policy=greenest, controllers=[controller(change)]).run(until)
-        assert len(caught) == 1
     change(0)
     k8slab.Simulation(CLUSTER, STREAM, policy=greenest, controllers=[controller(bool)]).run(until)
 
@@ -240,9 +239,9 @@ def test_queue_order_follows_a_dict():
     assert starts({"length": 1}, later=1) == "uzyxwv"
 
 
-def test_queue_order_warns_of_a_series():
+def test_change_of_a_series_for_a_queue_order_is_refused():
     assert starts(pd.Series({"length": 1}), later=1) == "uzyxwv"
-    with pytest.warns(InputWarning, match="weights"):
+    with pytest.raises(StateConflict, match="weights"):
         starts(pd.Series({"length": 1}), later=-1)
 
 
