@@ -16,6 +16,7 @@ from copy import copy
 from types import FunctionType
 from typing import Any, Final
 
+from k8slab._user_code.assignments import Edit
 from k8slab._user_code.fingerprint import is_library_object
 from k8slab._user_code.private_copies import PrivateCopier, fixed_values, is_large
 from k8slab._user_code.repeated_code import reconnected
@@ -150,7 +151,11 @@ def renewed[Inputs: RunInputs](simulation: Inputs) -> tuple[Inputs, list[Any]]:
 
 def for_another_run[Inputs: RunInputs](simulation: Inputs) -> Inputs:
     """Return the settings that a run of a simulation calls, also if that is the simulation of an earlier result."""
-    return reconnected(renewed(simulation)[0])
+    own, private = renewed(simulation)
+    own = reconnected(own)
+    if private and any(isinstance(action, Edit) for step in own.manual_actions for action in step.actions):
+        vars(own)["_record"] = Record()  # A run repeats the changes between steps only in the copies of a record.
+    return own
 
 
 def with_own_objects[Inputs: RunInputs](simulation: Inputs) -> Inputs:

@@ -243,3 +243,29 @@ def test_a_change_that_compiled_code_misses_is_refused(is_stepped, new_sign):
     with pytest.raises(StateConflict, match=r"roomy. changed") if new_sign < 0 else nullcontext():
         run = inputs.start("2m", progress=False).finish() if is_stepped else inputs.run("2m", progress=False)
         assert nodes(run) == "abca"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("workers", [1, 2])
+def test_experiments_repeat_a_change_between_steps(workers):
+    sign = [1]
+
+    @k8slab.score_plugin
+    def signed(free_cpu_milli, score):
+        score[:] = sign[0] * free_cpu_milli
+
+    class InUse(k8slab.Reporter):
+        def metrics(self, run):
+            return {"in_use": (run.frames.pods["node"].nunique(), "count")}
+
+    web = sim.Deployment("web", {"cpu": 1})
+    run = k8slab.Simulation(CLUSTER, web, policy=signed, reporters=[InUse()]).start("5m", progress=False).advance("1m")
+    sign[0] = -1
+    run.actions.scale("web", 3)
+    result = run.finish()
+    assert nodes(result) == "aaa"
+    options = {"seeds": 2, "workers": workers, "progress": False}
+    pairs = result.counterfactual(priority_classes={"unused": 1}, **options).pairs
+    assert [side["in_use"][0] for pair in pairs for side in pair] == [1] * 4
+    backtest = k8slab.backtest(result.simulation, [Monitor(None)], until="5m", **options)
+    assert backtest.frame["in_use"].tolist() == [1, 1]
