@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from k8slab._user_code.named_values import named_values
-from k8slab._user_code.random_use import has_own_generator, random_notice, reachable_functions
+from k8slab._user_code.random_use import has_own_generator, may_draw_from_python, random_notice, reachable_functions
 from k8slab._user_code.run_code import content_hash
 from k8slab._user_code.user_values import changeable_values, code_in
 from k8slab.domain.notices import emit_warnings
@@ -17,13 +17,14 @@ lazy from k8slab._user_code.start_state import written_names
 class DecidingState:
     """The hashes of the values that a policy's code reads, as a run begins.
 
-    has_code  : whether the run calls any code of the user's
+    code      : all of the user's code that the run calls
     has_drawn : whether the run has advanced a global generator
     edited    : the labels of the values that the user has changed between its steps
     """
 
-    def __init__(self, policy: Any = None, *, has_code: bool = False) -> None:
-        self._has_code = has_code
+    def __init__(self, policy: Any = None, *, code: Sequence[Any] = ()) -> None:
+        self._has_code = bool(code)
+        self._watches_python = may_draw_from_python(code)
         self.has_drawn = False
         self.edited: set[str] = set()
         self._hashes = _hashes(policy)
@@ -31,7 +32,8 @@ class DecidingState:
     @contextmanager
     def observing_draws(self, plugins: Callable[[], Sequence[str]]) -> Iterator[None]:
         """Enclose a run or a step. Warn once if it advances a global generator, and has plugins with these names."""
-        draws = GlobalDraws() if self._has_code and not self.has_drawn else None
+        is_observed = self._has_code and not self.has_drawn
+        draws = GlobalDraws(watches_python=self._watches_python) if is_observed else None
         yield
         if draws is not None and draws.has_advanced:
             self.has_drawn = True

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 lazy from distributed import Client, KilledWorker, WorkerPlugin, get_worker
 
+from k8slab._user_code.random_use import SERVER_DRAWS
 from k8slab.errors import InputError, K8slabError
 from k8slab.experiments.execution.job import Job, ReceivedJob
 from k8slab.experiments.execution.run_warnings import THREAD_RECORDER
@@ -161,7 +162,8 @@ def k8slab_tasks(plugin: str, indices: Sequence[int]) -> tuple[list[Any], float]
     THREAD_RECORDER.is_enabled = received.caller != (platform.node(), os.getpid())
     job, results, started = received.job, [], time.perf_counter()
     for index in indices:
-        results.append(job.run(index))
+        with SERVER_DRAWS.set(True):
+            results.append(job.run(index))
         if time.perf_counter() - started > _BATCH_S:
             break
     return results, time.perf_counter() - started

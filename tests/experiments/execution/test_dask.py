@@ -234,3 +234,48 @@ def test_batch_policies_return_their_assignments(client):
     result = k8slab.compare(*inputs, batch_algorithms.POLICIES, 2, order="given", client=client)
     for name in batch_algorithms.URGENCY:
         assert result.placement(name, 1).node_rows.tolist() == batch_algorithms.plain_placement(name, *inputs)
+
+
+DRAWING_NOTEBOOK = """
+import random, threading, time
+from random import uniform
+import k8slab
+
+def draw_beside_the_tasks(dask_worker):
+    def draw():
+        while dask_worker.is_drawing:
+            time.sleep(random.uniform(0, 0.0001))
+    dask_worker.is_drawing = True
+    threading.Thread(target=draw, daemon=True).start()
+
+def stop_drawing(dask_worker):
+    dask_worker.is_drawing = False
+
+@k8slab.score_plugin
+def steady(free_cpu_milli, score):
+    time.sleep(0.001)
+    score[:] = free_cpu_milli
+
+@k8slab.score_plugin
+def by_module(free_cpu_milli, score):
+    score[:] = free_cpu_milli * random.random()
+
+@k8slab.score_plugin
+def by_function(free_cpu_milli, score):
+    score[:] = free_cpu_milli * uniform(0, 1)
+"""
+
+
+def test_draws_of_a_workers_other_threads_are_not_attributed_to_a_plugin(client):
+    code = {"__name__": "__main__"}
+    exec(DRAWING_NOTEBOOK, code)
+    inputs = k8slab.Cluster.synthetic(4, seed=1), k8slab.Workload.synthetic(10, seed=1)
+    client.run(code["draw_beside_the_tasks"])
+    try:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            k8slab.compare(*inputs, [code[name] for name in ("steady", "by_module", "by_function")], 2, client=client)
+    finally:
+        client.run(code["stop_drawing"])
+    drawing = {str(item.message).split("'")[1] for item in caught if "draws random numbers" in str(item.message)}
+    assert drawing == {"by_module", "by_function"}
