@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 import k8slab
-from k8slab.domain.columns import Names
+from k8slab.domain.cluster.columns import Names
 from tests.reference.kube.scenario import expectation
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"

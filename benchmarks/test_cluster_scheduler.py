@@ -14,7 +14,7 @@ import pytest
 from benchmarks.figures import Headline, publish_against
 from benchmarks.measuring import report
 from benchmarks.sizes import check_answer, sized
-from k8slab.domain.object_store import Create, ObjectKey
+from k8slab.domain.ports.object_store import Create, ObjectKey
 from k8slab.infrastructure import KubernetesApi
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest
 from tests.support.paths import ROOT

@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import PATHS, cpu_seconds, peak_bytes
 from benchmarks.sizes import assert_full_size, check_answer, sized
-from k8slab.domain.columns import NOT_STARTED
+from k8slab.domain.cluster.columns import NOT_STARTED
 from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.scenario import schedule_with_preemption

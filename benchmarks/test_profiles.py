@@ -7,7 +7,7 @@ import numpy as np
 import k8slab
 from benchmarks.measuring import cpu_seconds, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 
 NODES, PODS = sized(1_000, 100), sized(10_000, 500)

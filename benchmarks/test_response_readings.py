@@ -11,7 +11,7 @@ from benchmarks.measuring import report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.pod_spec import ZONE
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 

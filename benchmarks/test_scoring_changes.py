@@ -16,8 +16,8 @@ from benchmarks.sizes import assert_full_size, check_answer, sized
 from benchmarks.test_cliffs import ZONE_SPREAD
 from benchmarks.test_distinct_sizes import best_rounds, placing
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
 
 pytestmark = [pytest.mark.published, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 KUBE = k8slab.policy("kube-default")

@@ -18,7 +18,7 @@ import pytest
 from benchmarks.measuring import report
 from benchmarks.sizes import check_answer, sized
 from k8slab import KubernetesOrchestrator, Node, NodeState, Pod, PodPhase
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.infrastructure import SqlStorage
 from tests.support.servers.databases import Postgres
 

@@ -24,7 +24,7 @@ from sphinx.application import Sphinx
 
 import k8slab
 from k8slab._suggestions import is_built_member
-from k8slab.facade import LEAST_USED
+from k8slab.orchestrator.facade import LEAST_USED
 
 DOCS = Path(__file__).parent
 sys.path.append(str(DOCS))  # for api_links and internal_names
@@ -71,8 +71,8 @@ RESULT_CLASSES = (
     "k8slab.experiments.result_plots.TrialPlots",
     "k8slab.analysis.raft.plots.LabPlots",
     "k8slab.analysis.raft.plots.DistributionPlots",
-    "k8slab.analysis.orchestrator_plot.OrchestratorPlots",
-    "k8slab.coordination.views.OrchestratorFrames",
+    "k8slab.orchestrator.plots.OrchestratorPlots",
+    "k8slab.orchestrator.views.OrchestratorFrames",
 )
 # The types of the orchestrator's arguments that no module above exports.
 ORCHESTRATOR_ARGUMENTS = (

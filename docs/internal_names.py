@@ -16,7 +16,7 @@ _MEMBERS = {
         "add_to", "counts_processors", "has_other_metric", "has_totals", "is_loadable", "listed_pods",
         "manifest_limits", "states_cpu", "with_schema",
     ),
-    "k8slab.domain.resources": ("rows_in",),
+    "k8slab.domain.cluster.resources": ("rows_in",),
     "k8slab.experiments": (
         "bound_rows_at_end", "changed_metrics", "cost_metric", "effective_policy", "example_placements",
         "failure_summary", "featured", "filter_notices", "from_saved", "input_sentences", "is_given", "of",
@@ -29,7 +29,7 @@ _MEMBERS = {
         "wait_tables", "waiting_kind", "world",
     ),
     "k8slab.experiments.runtime.simulation": ("continues_dump", "manual_actions", "with_manual_actions"),
-    "k8slab.facade": ("set_observer",),
+    "k8slab.orchestrator.facade": ("set_observer",),
     "k8slab.operations": (
         "complete_lists", "find_remedies", "finding_kinds", "headline_lines", "pod_outcomes", "tables",
         "untested_findings",

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from k8slab.domain.metric import Metric
-from k8slab.domain.run_metrics import METRIC_GROUPS, MetricGroup
+from k8slab.domain.metrics.metric import Metric
+from k8slab.domain.metrics.run_metrics import METRIC_GROUPS, MetricGroup
 
 PAGE = Path(__file__).parent / "reference" / "metrics.md"
 # The text before this line is written by hand.

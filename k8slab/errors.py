@@ -36,8 +36,9 @@
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
 Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
-`k8slab.domain.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`, `k8slab.datasets.tables.cells`,
-`k8slab.domain.pod_autoscaling.horizontal.values` and `k8slab.simulation.raft.invariants`.
+`k8slab.domain.ports.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`,
+`k8slab.datasets.tables.cells`, `k8slab.domain.pod_autoscaling.horizontal.values` and
+`k8slab.simulation.raft.invariants`.
 
 An unschedulable pod is a result, not an error.
 """

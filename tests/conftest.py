@@ -202,7 +202,7 @@ def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
 
     The plots of a comparison are skipped. The other plots are still made, but matplotlib does not render them.
     """
-    monkeypatch.setattr("k8slab.analysis.page._save_svg", lambda figure, font_type: b"<svg/>")
+    monkeypatch.setattr("k8slab.analysis.reports.page._save_svg", lambda figure, font_type: b"<svg/>")
     monkeypatch.setattr(
         "k8slab.experiments.scheduling.output.report_figures.embed_plot",
         lambda draw, height, alt, title="": {"alt": alt, "src": ""},

@@ -45,7 +45,7 @@ def test_negative_mean_is_ascii_only_in_plain_text():
     for plain in (result.text, result.table().to_string()):
         assert plain.isascii()
         assert "-30" in plain
-    for html in (result._repr_html_(), result.table()._repr_html_(), result.__k8slab_report__()):
+    for html in (result._repr_html_(), result.table()._repr_html_(), result._report_html()):
         assert "−30" in html
     assert "$-$30" in result.to_latex()
 

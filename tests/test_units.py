@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab import units
-from k8slab.domain.resources import unit_of
+from k8slab.domain.cluster.resources import unit_of
 from k8slab.errors import InputError, QuantityError
 
 SUFFIXES = {

@@ -8,9 +8,9 @@ import numpy.typing as npt
 
 from k8slab.analysis.frames import resource_column
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.job_columns import GANG, JOB, TENANT
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.job_columns import GANG, JOB, TENANT
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.simulation.adoption.node_autoscalers.group_members import POOL_KEYS
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL

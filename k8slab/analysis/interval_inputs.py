@@ -13,10 +13,10 @@ from k8slab.datasets.tables.headings import LABEL, PODS
 from k8slab.datasets.tables.times import MAX_SECONDS, TIME_UNITS
 from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import LARGEST_AMOUNT, ResourceSchema
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import LARGEST_AMOUNT, ResourceSchema
 from k8slab.errors import InputError
 
 Numbers = npt.NDArray[Any]

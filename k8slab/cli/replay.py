@@ -433,7 +433,7 @@ def replay_command(
             tested = write_remedies(comparison, output, files, max_runs, workers) if remedies else None
             with report_spinner():
                 if not no_report:
-                    files["report"] = output.write_text(REPORT, comparison.__k8slab_report__(tested))
+                    files["report"] = output.write_text(REPORT, comparison._report_html(tested))
                 if explore:
                     files["explorer"] = write_explorer(output, comparison.explore())
     explanations = explain_jobs(comparison, explain or [], only_kueue=bool(kueue))

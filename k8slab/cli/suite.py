@@ -55,7 +55,7 @@ def suite_command(
         files = result.write_tables(output)
         if not options["no_report"]:
             with saved_on_interrupt(output, "the tables", [REPORT]), report_spinner():
-                files["report"] = output.write_text(REPORT, result.__k8slab_report__())
+                files["report"] = output.write_text(REPORT, result._report_html())
     worst = text.worst_row(result, result.subject)
     # Build the command that repeats only the worst input.
     command = ["k8slab", suite.command, "--suite", f"{suite.name}:{worst.input}"]

@@ -126,7 +126,7 @@ def sweep_command(
         report = None
         if not no_report:
             with report_spinner():
-                report = output.write_text(REPORT, result.__k8slab_report__())
+                report = output.write_text(REPORT, result._report_html())
         mark_finished(output)
     if as_json:
         answer = result.answer()

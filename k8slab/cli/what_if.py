@@ -30,11 +30,11 @@ from k8slab.errors import InputError
 from k8slab.files.output import check_output_file, write_text
 from k8slab.operations.what_if.findings.kinds import ROWS
 from k8slab.units import counted, joined
-lazy from k8slab.analysis.what_if.text import FindingGroup, Section, finding_groups, sections
 lazy from k8slab.domain.notices import Notice
 lazy from k8slab.operations.plans.answers import Plan
 lazy from k8slab.operations.what_if.answers import Answer
 lazy from k8slab.operations.what_if.findings.table import failing_kinds
+lazy from k8slab.operations.what_if.output.text import FindingGroup, Section, finding_groups, sections
 lazy from k8slab.operations.what_if.questions import ClusterWhatIf
 lazy from k8slab.policies.python_file import load_policy
 
@@ -331,7 +331,7 @@ def what_if_command(
     with importing():
         _ = failing_kinds, ClusterWhatIf, load_policy
         if report is not None:
-            import_module("k8slab.analysis.what_if.report")
+            import_module("k8slab.operations.what_if.output.report")
 
     failing = fail_on or "default"
     failing_kinds(failing)  # Report a typo before the dump is read.
@@ -497,7 +497,7 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
     for section in listed:
         if verbose or not section.is_detail:
             _print_section(console, section)
-    if notes := answer.__k8slab_notes__:
+    if notes := answer._answer_notes:
         console.print(plain("\n" + "\n".join(notes)))
     hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
     if report is not None:

@@ -17,7 +17,7 @@ from k8slab.conformance.runner import COMPILED_CHOICES, Difference
 from k8slab.errors import InputError
 lazy from k8slab.datasets import Cluster, Workload
 lazy from k8slab.domain.arrays import Ints
-lazy from k8slab.domain.columns import NodeColumns, PodColumns
+lazy from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 lazy from k8slab.experiments.scheduling.placement_inputs import build_columns
 lazy from k8slab.policies import Policy
 lazy from k8slab.policies.engine.compiled import tie_break_args

@@ -15,7 +15,7 @@ from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.vbp import read_vbp
 from k8slab.datasets.webshop import webshop
 from k8slab.datasets.workload import Workload
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.pod_spec import ZONE
 
 __all__ = [
     "OPENB_CARD", "TRACE_FORMATS", "ZONE", "Cluster", "Suite", "Trace", "TraceCard", "Workload", "example_snapshot",

@@ -8,10 +8,10 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes, one_per_row
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.resources import PODS, ResourceSchema
 from k8slab.domain.node_autoscaling.disruption_labels import DESCHEDULER_ANNOTATIONS, SCHEDULER_NAME, SCRATCH_STORAGE
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.units import format_amount
 

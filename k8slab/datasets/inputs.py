@@ -39,7 +39,7 @@ from k8slab.datasets.opendc import is_topology
 from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.archives import is_tar

@@ -13,7 +13,7 @@ from k8slab.files.documents import parse_json
 def to_json(value: object) -> str:
     """Serialize a value to one line of JSON, omitting fields that have their default value.
 
-    >>> from k8slab.domain.pod_spec import HostPort, PodSpec
+    >>> from k8slab.domain.cluster.pod_spec import HostPort, PodSpec
     >>> to_json(PodSpec(ports=(HostPort(80),)))
     '{"ports":[{"port":80}]}'
     """
@@ -23,7 +23,7 @@ def to_json(value: object) -> str:
 def from_json(kind: Any, text: str) -> Any:
     """Parse the output of `to_json` as a dataclass, or a tuple or mapping of them. Raises ValueError on a mismatch.
 
-    >>> from k8slab.domain.pod_spec import PodSpec
+    >>> from k8slab.domain.cluster.pod_spec import PodSpec
     >>> from_json(PodSpec, '{"gates":["quota"]}').gates
     ('quota',)
     """

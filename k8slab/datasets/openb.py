@@ -18,8 +18,8 @@ from k8slab.datasets.tables.openb_columns import PODS_PER_NODE
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names
-from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.resources import GPU, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 
 ARRIVAL_SEED: Final = 2023

@@ -7,10 +7,10 @@ import numpy.typing as npt
 
 from k8slab.datasets import _parts
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names
-from k8slab.domain.overcommit import physical_size
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.overcommit import physical_size
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.limits import PODS as POD_LIMIT

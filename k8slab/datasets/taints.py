@@ -4,8 +4,8 @@ import re
 from functools import lru_cache
 from typing import Final
 
-from k8slab.domain.columns import Taints, Tolerations
-from k8slab.domain.taints import EFFECTS, parse_taint, parse_toleration, taint_text, toleration_text
+from k8slab.domain.cluster.columns import Taints, Tolerations
+from k8slab.domain.cluster.taints import EFFECTS, parse_taint, parse_toleration, taint_text, toleration_text
 
 TAINTS_EXPECTED: Final = f"key=value:Effect, joined by commas, where an Effect is {', '.join(EFFECTS)}"
 TOLERATIONS_EXPECTED: Final = (

@@ -35,8 +35,8 @@ from k8slab.datasets.tables.series_labels import is_identifier, refuse_several_s
 from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS, day_heading, read_sample_times, same_time_unit
 from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.notices import READ_AS, Notice, emit_warnings
-from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns, shortened
 

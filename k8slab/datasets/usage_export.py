@@ -19,8 +19,8 @@ from k8slab.datasets.tables.column_units import (
     split_legend,
 )
 from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labeled_samples
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.domain.notices import READ_AS, SKIPPED_TEXT, Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 
 # A value as Grafana formats it: a number and a unit.

@@ -8,7 +8,7 @@ import numpy as np
 
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.limits import NODES, REPLICAS
 
 Object = dict[str, Any]

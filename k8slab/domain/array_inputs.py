@@ -5,7 +5,7 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.errors import InputError
 
 # None stands for any length.

@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.analysis.methods.input_sentences import (
     checksum_sentence,
@@ -23,12 +22,13 @@ from k8slab.analysis.methods.paragraphs import (
     statistics_sentences,
 )
 from k8slab.analysis.methods.policy_text import SCHEDULER, estimate_sentences, is_built_in, policy_clauses
+from k8slab.analysis.reports.cautions import with_cautions
 from k8slab.analysis.runtime.input_summary import idle_settings
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
+from k8slab.domain.cluster.resources import is_gpu
 from k8slab.domain.copying import without_keys
-from k8slab.domain.resources import is_gpu
 from k8slab.experiments.scheduling.output.timing_text import timing_sentences
 from k8slab.policies.batch import BY_BATCH, pod_by_pod
 from k8slab.simulation.runtime.settings import SETTINGS

@@ -7,12 +7,12 @@ from matplotlib.axes import Axes
 lazy import matplotlib.pyplot as plt
 
 from k8slab.analysis import style
-from k8slab.analysis.plot_namespace import PlotNamespace
+from k8slab.analysis.plotting.plot_namespace import PlotNamespace
 from k8slab.analysis.trials.contrast import NOT_RANKED
 from k8slab.analysis.trials.figure import change_label, draw_question
 from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
-from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 lazy from k8slab.experiments.result import TrialResult
 

@@ -8,7 +8,16 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab.analysis.methods.paragraphs import paragraph
-from k8slab.analysis.page import Image, Section, embed_figure, embed_plot, folded, grouped_block, report_page, section
+from k8slab.analysis.reports.page import (
+    Image,
+    Section,
+    embed_figure,
+    embed_plot,
+    folded,
+    grouped_block,
+    report_page,
+    section,
+)
 from k8slab.analysis.style import PaperFigure
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.figure import draw_question

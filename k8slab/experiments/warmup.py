@@ -74,7 +74,7 @@ def _most_free(nodes: Any, score: Floats) -> None:
 
 
 def _compare(policy: Policy | None) -> None:
-    k8slab.compare(*k8slab.datasets.openb(), policy, seeds=range(2), workers=1).__k8slab_report__()
+    k8slab.compare(*k8slab.datasets.openb(), policy, seeds=range(2), workers=1)._report_html()
 
 
 def _schedule(policy: Policy | None) -> None:

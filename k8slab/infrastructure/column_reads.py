@@ -8,12 +8,12 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.entity_columns import request_of, used_of
+from k8slab.domain.cluster.entity_columns import request_of, used_of
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.state_codes import SUCCEEDED
 from k8slab.domain.instants import to_ns
 from k8slab.domain.models import Node, Pod
 from k8slab.domain.ports import CommandPort
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.infrastructure.field_columns import FieldColumns
 

@@ -8,8 +8,8 @@ from typing import Final, Protocol
 
 import numpy as np
 
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.ports import CommandPort
-from k8slab.domain.row_map import RowMap
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
 

@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import with_room
+from k8slab.domain.cluster.columns import with_room
 
 
 class FieldColumns:

@@ -7,11 +7,11 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.silent_nodes import RETURNS_AS
 from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.domain.models import Node, NodeState, Pod
 from k8slab.domain.ports import TimePort
-from k8slab.domain.silent_nodes import RETURNS_AS
 from k8slab.errors import InputError
 from k8slab.infrastructure.column_reads import ids_of
 

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
-from k8slab.domain.object_store import StoreError
+from k8slab.domain.ports.object_store import StoreError
 from k8slab.domain.ports.storage import FencePort
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.errors import InputError

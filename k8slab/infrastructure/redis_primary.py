@@ -13,7 +13,7 @@ lazy from redis.connection import SSLConnection, parse_url
 lazy from redis.retry import Retry
 lazy from redis.sentinel import MasterNotFoundError, Sentinel
 
-from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure.urls import ServerUrl
 

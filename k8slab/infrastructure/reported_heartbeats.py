@@ -7,11 +7,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.state_codes import UNKNOWN
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import Node
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, StateReadPort
-from k8slab.domain.state_codes import UNKNOWN
 from k8slab.infrastructure.column_reads import ids_of
 
 # The period at which the node lifecycle controller checks its nodes.

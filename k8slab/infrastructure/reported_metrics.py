@@ -8,11 +8,11 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.running_requests import running_requests
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import StateReadPort, TimePort
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.running_requests import running_requests
 from k8slab.errors import InputError
 from k8slab.infrastructure.recent_reports import RecentReports
 from k8slab.units import cores_to_milli, mib_to_bytes

@@ -7,7 +7,7 @@ from k8slab.domain.notices import Notice
 from k8slab.policies.node_plugins.plugin import NodePlugin
 from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.user import ArrayPlugin
-lazy from k8slab.domain.columns import Codes
+lazy from k8slab.domain.cluster.columns import Codes
 lazy from k8slab.policies.label_use import LabelUse
 lazy from k8slab.policies.policy import Policy
 

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from k8slab.domain.devices import has_device_resources
+from k8slab.domain.cluster.devices import has_device_resources
+from k8slab.domain.cluster.resources import identifier_of, is_known, is_scalar, likely_resource
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import identifier_of, is_known, is_scalar, likely_resource
 from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.plugins.node_resources import NodeResourcesFit, ResourceScore
 from k8slab.policies.random_plugins import random_notices

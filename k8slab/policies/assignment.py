@@ -8,11 +8,11 @@ import numpy.typing as npt
 lazy import pandas as pd
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Names, NodeColumns, PodColumns
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.cluster.columns import Names, NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.models import NODE_STATES
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.policies.feasibility import gpu_filters

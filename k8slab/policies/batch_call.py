@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab import limits
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PlacedPods, PodColumns
 from k8slab.errors import InputError, PluginError
 from k8slab.policies.assignment import feasible_order, read_assignment
 from k8slab.policies.batch import BatchFunction

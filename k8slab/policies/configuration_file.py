@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from os import PathLike
 from typing import Any, Final
 
-from k8slab.domain.api_parsing import expect_mapping, reject_field
+from k8slab.domain.cluster.api_parsing import expect_mapping, reject_field
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import read_text, source_name

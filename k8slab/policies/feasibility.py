@@ -10,10 +10,10 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 import numpy as np
 
-from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.devices import (
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.columns import Codes, NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import (
     MAX_DEVICES,
     MILLI_PER_GPU,
     MILLI_PER_UNIT,
@@ -24,11 +24,11 @@ from k8slab.domain.devices import (
     has_device_resources,
     milli_units,
 )
+from k8slab.domain.cluster.overcommit import SizedNodes
+from k8slab.domain.cluster.pod_spec import PodSpec
+from k8slab.domain.cluster.resources import ResourceSchema, is_extended
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.overcommit import SizedNodes
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.resources import ResourceSchema, is_extended
 from k8slab.errors import UnknownName
 from k8slab.policies.claims.filters import VOLUME_FILTERS, ClaimFilter, DynamicResources
 from k8slab.policies.filtering import FilterResult

@@ -12,9 +12,9 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL, milli_units
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL, milli_units
+from k8slab.domain.cluster.resources import CPU
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
 from k8slab.kernels.scheduling.gpu import PodShapes, TypicalPods

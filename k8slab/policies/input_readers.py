@@ -10,7 +10,7 @@ import numpy.typing as npt
 
 from k8slab._user_code.foreign_code import closure_values
 from k8slab.domain.arrays import Floats, Mask
-from k8slab.domain.columns import Codes, NodeColumns
+from k8slab.domain.cluster.columns import Codes, NodeColumns
 from k8slab.errors import PluginError, UnknownName
 
 type Reader = Callable[[NodeColumns], npt.NDArray[Any]]

@@ -6,8 +6,8 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab._suggestions import nearest, suggestion
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 
 
 class LabelUse(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from k8slab.domain.columns import to_read
+from k8slab.domain.cluster.columns import to_read
 from k8slab.errors import PluginError, UnknownName
 
 

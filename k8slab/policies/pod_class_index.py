@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import PodColumns, with_room
+from k8slab.domain.cluster.columns import PodColumns, with_room
 from k8slab.policies.engine.compiled import group_equal_rows
 
 NO_CLASS: Final = -1

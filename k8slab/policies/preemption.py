@@ -15,10 +15,10 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.columns import PREEMPTED
+from k8slab.domain.cluster.api_objects import DisruptionBudget
+from k8slab.domain.cluster.columns import PREEMPTED
+from k8slab.domain.cluster.selectors import selects
 from k8slab.domain.node_autoscaling.disruption_labels import POD_ANNOTATION_LABELS
-from k8slab.domain.selectors import selects
 from k8slab.errors import InputError
 from k8slab.policies.filtering import filter_node, fit_message
 from k8slab.policies.plugins.base import STATUS, SUCCESS, UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter

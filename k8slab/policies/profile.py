@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from k8slab._suggestions import caller_level
-from k8slab.domain.api_parsing import (
+from k8slab.domain.cluster.api_parsing import (
     check_known_keys,
     expect_choice,
     expect_integer,
@@ -25,8 +25,8 @@ from k8slab.domain.api_parsing import (
     parse_spread_constraint,
     reject_field,
 )
+from k8slab.domain.cluster.pod_spec import SpreadConstraint
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.pod_spec import SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32
 from k8slab.policies import plugins, trimaran_profile

@@ -6,7 +6,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
 from k8slab.errors import InputError
 from k8slab.limits import MAX_INT32
 from k8slab.validation import is_integer

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import Any, Final
 
-from k8slab.domain.api_parsing import expect_integer, expect_mapping, expect_string, reject_field
+from k8slab.domain.cluster.api_parsing import expect_integer, expect_mapping, expect_string, reject_field
 from k8slab.domain.notices import Notice
 from k8slab.units import cpu_milli
 

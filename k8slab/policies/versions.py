@@ -7,7 +7,7 @@ import re
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.cluster.api_objects import ApiObjects
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.policies.claims.score import PreferredDevices

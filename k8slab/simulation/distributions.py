@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive

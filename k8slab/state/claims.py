@@ -15,8 +15,8 @@ from k8slab.domain.claims.index import ClaimIndex, DeviceMatcher
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import ClaimObjects
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts, claiming_pods, has_claims
+from k8slab.domain.cluster.state_codes import BOUND_EVENT
 from k8slab.domain.ports import EVENT_TYPES
-from k8slab.domain.state_codes import BOUND_EVENT
 lazy from k8slab.state.queries import StateQueries
 
 # By event code, whether the event puts a pod on a node or can take it off.

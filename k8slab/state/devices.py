@@ -15,8 +15,8 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import (
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import (
     GPU_MEMORY,
     SLICINGS,
     DeviceAllocations,
@@ -30,7 +30,7 @@ from k8slab.domain.devices import (
     has_device_resources,
     milli_units,
 )
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
 from k8slab.state.tables import Grid
 

@@ -8,8 +8,8 @@ import numpy.typing as npt
 
 from k8slab.domain.array_inputs import as_numbers, checked_codes
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names
-from k8slab.domain.resources import LARGEST_AMOUNT
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.resources import LARGEST_AMOUNT
 from k8slab.errors import InputError, StateConflict
 from k8slab.state.tables import NameTable
 

@@ -8,7 +8,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, LazyLabels, Names
+from k8slab.domain.cluster.columns import Codes, LazyLabels, Names
 
 
 class Column:

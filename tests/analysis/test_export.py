@@ -8,8 +8,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.figure_export import WIDTHS, _fit
-from k8slab.analysis.latex import latex_table
+from k8slab.analysis.plotting.figure_export import WIDTHS, _fit
+from k8slab.analysis.reports.latex import latex_table
 from k8slab.errors import InputError
 
 

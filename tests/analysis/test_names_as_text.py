@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 import pytest
 
 import k8slab
-from k8slab.analysis.page import svg
+from k8slab.analysis.reports.page import svg
 from k8slab.domain.notices import Notice
 from k8slab.experiments.runtime.scenario import parse_scenario
 

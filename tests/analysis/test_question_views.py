@@ -13,7 +13,7 @@ from matplotlib.figure import Figure
 from matplotlib.text import Text
 
 import k8slab
-from k8slab.analysis.latex import grouped_latex, grouped_points
+from k8slab.analysis.reports.latex import grouped_latex, grouped_points
 from k8slab.analysis.trials.figure_layout import layout_of
 from k8slab.analysis.trials.question import study_of
 
@@ -209,7 +209,7 @@ def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
 def test_card_and_report_show_the_lines_of_the_answer_and_the_grouped_table():
     result = swept(**LOADS)
     assert result._repr_html_().count("<br>") == result.text.count("\n") > 0
-    report = result.__k8slab_report__()
+    report = result._report_html()
     assert "white-space: pre-line" in report
     assert report.count('<th colspan="3" class="group">') == 2
 

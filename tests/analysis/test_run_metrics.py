@@ -5,8 +5,8 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis import Elasticity, Energy, ResponseTime, Traffic
-from k8slab.domain.run_metrics import DEFINITIONS, METRIC_GROUPS
-from k8slab.domain.study_metrics import definition_of
+from k8slab.domain.metrics.run_metrics import DEFINITIONS, METRIC_GROUPS
+from k8slab.domain.metrics.study_metrics import definition_of
 
 
 def assert_defined(run):

@@ -6,8 +6,8 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.cautions import cautions_in, with_cautions
-from k8slab.analysis.latex import escape
+from k8slab.analysis.reports.cautions import cautions_in, with_cautions
+from k8slab.analysis.reports.latex import escape
 from k8slab.cli import app
 from k8slab.datasets import load_trace
 from k8slab.domain.notices import Notice
@@ -56,7 +56,7 @@ def test_latex_of_the_first_start_wait_says_what_it_omits():
 def test_plot_and_report_have_the_total_wait():
     result = replay("srtf")
     assert 40 in result.cdf("total_wait").lines[0].get_xdata()
-    assert "Only the total wait includes" in result.__k8slab_report__()
+    assert "Only the total wait includes" in result._report_html()
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.study_metrics import SOURCES
+from k8slab.domain.metrics.study_metrics import SOURCES
 from k8slab.simulation.runtime.ineffective import shared_settings
 
 NODE = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 16, "memory": "32Gi"})

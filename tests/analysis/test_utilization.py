@@ -13,7 +13,7 @@ from hypothesis.extra.numpy import arrays
 from k8slab.analysis.utilization import imbalance_percent, utilization_over_time, utilization_quantiles
 from k8slab.analysis.utilization import stranded as stranded_frame
 from k8slab.analysis.utilization import utilization as utilization_frame
-from k8slab.domain.columns import Codes, to_read
+from k8slab.domain.cluster.columns import Codes, to_read
 from k8slab.errors import InputError, UnknownName
 from k8slab.kernels.utilization import (
     dominant_and_spread,

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
-from k8slab.domain.pod_spec import RESTART_ALL_FEATURE
+from k8slab.domain.cluster.pod_spec import RESTART_ALL_FEATURE
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import parse_scenario
 from k8slab.experiments.sweeps.scenario_grid import parse_settings, scenario_plan

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
-from k8slab.analysis.conformance_report import render
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
 from k8slab.conformance.kube_scheduler import KubeScheduler, run_scenario
+from k8slab.conformance.report import render
 from k8slab.conformance.runner import (
     Case,
     Conformance,

@@ -9,7 +9,7 @@ import pytest
 import k8slab
 from k8slab.datasets import load_trace
 from k8slab.datasets.kubernetes.pruning import redact
-from k8slab.domain.overcommit import physical_size
+from k8slab.domain.cluster.overcommit import physical_size
 from k8slab.errors import InputError
 from k8slab.simulation import RecordedUsage
 

@@ -91,7 +91,7 @@ def study(kind, design, names, seeds):
 
 
 def assert_shown(result, catch, column):
-    for text in (result.text, result._repr_html_(), result.__k8slab_report__()):
+    for text in (result.text, result._repr_html_(), result._report_html()):
         assert re.search(catch, " ".join(html.unescape(text).split())), result.text
     for table in (result.table().to_string(), result.to_latex()):
         assert re.search(column.replace(" ", r"\W+"), table), table

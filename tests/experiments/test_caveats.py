@@ -10,10 +10,10 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.analysis.cautions import MergedCautions, cautions_in, with_cautions
+from k8slab.analysis.reports.cautions import MergedCautions, cautions_in, with_cautions
 from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.domain.metrics.study_metrics import SOURCES
 from k8slab.domain.notices import Notice, collected_warnings, observed_notices, warn_of_input
-from k8slab.domain.study_metrics import SOURCES
 
 QUIET = {"workers": 1, "progress": False}
 

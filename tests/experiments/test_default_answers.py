@@ -84,7 +84,7 @@ def test_grid_compares_with_the_first_value_within_conditions():
     result = k8slab.sweep(trial, {"protocol": list(outage), "delay": range(3)}, **QUIET)
     assert "Against stock, outage is 193 to 456 % higher with slow in every condition" in result.text
     assert "It is 18 % lower with mine at delay=2, but 13 % higher at delay=0." in result.text
-    assert re.search(r"mine 2 outage .100 \S+ lower", re.sub(r"(<[^>]*>|\s)+", " ", result.__k8slab_report__()))
+    assert re.search(r"mine 2 outage .100 \S+ lower", re.sub(r"(<[^>]*>|\s)+", " ", result._report_html()))
     assert set(result.differences()["baseline"]) == {"protocol=stock, delay=0"}
 
 

@@ -10,8 +10,8 @@ import pytest
 import k8slab
 from k8slab.analysis.frames.added_metrics import ADDED_METRICS
 from k8slab.analysis.frames.run_metrics import OUTCOMES
-from k8slab.domain.run_metrics import OVERFILLED
-from k8slab.domain.study_metrics import direction_of
+from k8slab.domain.metrics.run_metrics import OVERFILLED
+from k8slab.domain.metrics.study_metrics import direction_of
 from k8slab.errors import InputWarning
 from k8slab.experiments.node_autoscaling.backtest import Backtest
 from k8slab.simulation import Deployment, Load

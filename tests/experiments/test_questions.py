@@ -99,10 +99,10 @@ def test_interrupted_study_keeps_its_question():
 @pytest.mark.usefixtures("undrawn")
 def test_card_and_report_list_the_other_outcomes_that_differ():
     result = k8slab.sweep(lambda x, seed: dict.fromkeys("abcd", x + seed) | {"e": seed}, {"x": [0, 1]}, **QUIET)
-    for page in (result.__k8slab_report__(), result._repr_html_()):
+    for page in (result._report_html(), result._repr_html_()):
         assert "each tested alone: d. To focus on one, call result.focus(" in page
-    assert "Paired differences in a from x=0" in result.__k8slab_report__()
-    assert "Other outcomes" not in result.focus("d").__k8slab_report__()
+    assert "Paired differences in a from x=0" in result._report_html()
+    assert "Other outcomes" not in result.focus("d")._report_html()
 
 
 @pytest.mark.long

@@ -33,7 +33,7 @@ def test_loaded_replay_has_the_sections_of_reporters(tmp_path):
     report = result.save(tmp_path)["report"].read_text(encoding="utf-8")
     assert "Starts under easy" in report
     assert "The last job started at 100 s." in report
-    assert k8slab.load(tmp_path).__k8slab_report__() == report
+    assert k8slab.load(tmp_path)._report_html() == report
 
 
 @pytest.mark.long

@@ -71,7 +71,7 @@ def result(request):
 
 @pytest.fixture
 def without_replay_report(monkeypatch):
-    monkeypatch.setattr(k8slab.QueueComparison, "__k8slab_report__", lambda self: "")
+    monkeypatch.setattr(k8slab.QueueComparison, "_report_html", lambda self: "")
 
 
 def contents(folder):

@@ -54,9 +54,9 @@ def test_suite_gives_its_warning_once(undrawn):
     policies = ["best-fit", "first-fit", "worst-fit"]
     with pytest.warns(InputWarning, match="no loss can be significant") as caught:
         result = k8slab.compare(suite="gpu:four nodes", policies=policies, seeds=2, workers=1)
-    warning = str(result.__k8slab_cautions__[0])
+    warning = str(result._cautions[0])
     assert [str(item.message) for item in caught].count(warning) == 1
-    for output in result.text, result.__k8slab_report__(), result._repr_html_():
+    for output in result.text, result._report_html(), result._repr_html_():
         assert output.count(warning) == 1
 
 

@@ -52,7 +52,7 @@ def test_text_and_note_give_the_seeds_that_settle_a_win_with_one_tie(undrawn):
     result = study(10)
     note = "1 of 10 is tied; about 13 seeds would settle it"
     assert set(result.differences()["verdict"]) == {"too few seeds"}
-    assert [text.count(note) for text in (result.text, result.to_latex(), result.__k8slab_report__())] == [1, 1, 1]
+    assert [text.count(note) for text in (result.text, result.to_latex(), result._report_html())] == [1, 1, 1]
     settled = study(13)
     assert set(settled.differences()["verdict"]) == {"lower"}
     assert "settle" not in settled.text + settled.to_latex()

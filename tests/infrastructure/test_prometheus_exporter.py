@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from k8slab import KubernetesOrchestrator, extras
 from k8slab.domain.models import AutoScalingConfig, PodPhase, ScalingDirection, SelfHealingEvent
-from k8slab.domain.object_store import StoreUnavailable
+from k8slab.domain.ports.object_store import StoreUnavailable
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure import InMemoryNodeRepository, InMemoryPodRepository, PrometheusExporter, VirtualClock
 from k8slab.simulation import HorizontalAutoscaler, Metric

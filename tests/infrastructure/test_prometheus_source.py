@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from k8slab.domain.object_store import AccessDenied, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure import PrometheusSource
 

@@ -17,8 +17,8 @@ import redis
 
 from k8slab import ConsensusRole, KubernetesOrchestrator
 from k8slab.application import ConsensusManager
-from k8slab.domain.object_store import AccessDenied, NewerSchema, StoreUnavailable
 from k8slab.domain.ports import ConsensusPort
+from k8slab.domain.ports.object_store import AccessDenied, NewerSchema, StoreUnavailable
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
 from k8slab.infrastructure import RedisConsensus, SqlStorage

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from k8slab import ConsensusRole
-from k8slab.domain.object_store import AccessDenied, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.errors import InputError
 from k8slab.infrastructure import RedisConsensus, SqlStorage

@@ -13,7 +13,7 @@ import pytest
 import k8slab
 from k8slab import Cluster, Workload, analysis
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.scheduling.placement_inputs import build_columns

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.simulation import Deployment
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=5, seed=1)
@@ -58,7 +58,8 @@ def test_pickling_a_run_fails_and_suggests_alternatives():
 
 @pytest.mark.long
 def test_pod_spec_from_another_process_has_the_hash_of_an_equal_one():
-    code = "import pickle, sys, k8slab.domain.pod_spec as m; pickle.dump(m.PodSpec(gates=('a',)), sys.stdout.buffer)"
+    code = "import pickle, sys, k8slab.domain.cluster.pod_spec as m;"
+    code += "pickle.dump(m.PodSpec(gates=('a',)), sys.stdout.buffer)"
     environment = {**os.environ, "PYTHONHASHSEED": "123"}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, check=True)
     assert pickle.loads(done.stdout) in {PodSpec(gates=("a",))}

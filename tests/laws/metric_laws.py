@@ -3,8 +3,8 @@
 import numpy as np
 import pandas as pd
 
-from k8slab.domain.job_columns import WORKFLOW
-from k8slab.domain.study_metrics import family_of
+from k8slab.domain.cluster.job_columns import WORKFLOW
+from k8slab.domain.metrics.study_metrics import family_of
 from tests.laws.building import services
 from tests.laws.evidence import differ, exceeds
 from tests.laws.registry import law

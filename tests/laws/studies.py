@@ -2,8 +2,8 @@
 
 from random import Random
 
-from k8slab.domain.job_columns import WORKFLOW
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.job_columns import WORKFLOW
+from k8slab.domain.cluster.pod_spec import ZONE
 from tests.laws.action_studies import draw_actions
 from tests.laws.building import cluster_of, has_partition, is_elastic, of_kind, services, types_of
 from tests.support.simulation import feature_pairs

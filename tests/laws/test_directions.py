@@ -11,8 +11,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.directions import as_cost
-from k8slab.domain.study_metrics import direction_of
+from k8slab.domain.metrics.directions import as_cost
+from k8slab.domain.metrics.study_metrics import direction_of
 from k8slab.simulation.health.faults import KINDS
 from tests.laws.evidence import runs_differ
 

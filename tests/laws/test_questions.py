@@ -13,8 +13,8 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab import simulation as sim
 from k8slab._typography import typeset
-from k8slab.analysis import latex
-from k8slab.domain.study_metrics import direction_of
+from k8slab.analysis.reports import latex
+from k8slab.domain.metrics.study_metrics import direction_of
 from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -118,7 +118,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     # The figure is in the order of the ranking.
     rows = expected.sort_values("difference", kind="stable").to_dict("records")
     labels = [ax.texts[row] for row in np.argsort(points.get_xdata(), kind="stable")]
-    report = result.__k8slab_report__()
+    report = result._report_html()
     means_by_key = {tuple(map(str, row[:-1])): row[-1] for row in original.means(metric).to_numpy(object)}
     for row, label in zip(rows, labels, strict=True):
         key = tuple(str(row[column]) for column in keys)

@@ -4,8 +4,8 @@ import warnings
 
 import pytest
 
-from k8slab.domain.run_metrics import DEFINITIONS
-from k8slab.domain.study_metrics import family_of
+from k8slab.domain.metrics.run_metrics import DEFINITIONS
+from k8slab.domain.metrics.study_metrics import family_of
 from tests.laws.checking import LAWS, report
 from tests.laws.facts import facts_of
 from tests.laws.metric_laws import recomputed

@@ -96,7 +96,7 @@ def words_of(figure):
 @pytest.fixture
 def first_plot(monkeypatch, tmp_path):
     """Return the words of a report's first plot, which replace its rendering."""
-    monkeypatch.setattr("k8slab.analysis.page._svg_bytes", lambda figure: words_of(figure).encode())
+    monkeypatch.setattr("k8slab.analysis.reports.page._svg_bytes", lambda figure: words_of(figure).encode())
 
     def of(result):
         page = result.to_html(tmp_path / "report.html").read_text(encoding="utf-8")

@@ -55,7 +55,7 @@ def decisions(answer):
         "findings": answer.findings.drop(columns="cause").to_dict("records"),
         "pods": answer.pods.drop(columns="reason").to_dict("records"),
         "notices": [notice.code for notice in (*answer.notices, *answer.unevaluated)],
-        "notes": answer.__k8slab_notes__,
+        "notes": answer._answer_notes,
     }
 
 
@@ -84,7 +84,7 @@ CHANGES = {
 def test_rewording_changes_no_verdict_finding_or_remedy(monkeypatch, objects, change, expected):
     original = k8slab.ClusterWhatIf([*NODES, *objects]).change(**change)
     before = decisions(original)
-    assert expected in " ".join([original.text, *original.__k8slab_notes__, *original.findings["remedy"]])
+    assert expected in " ".join([original.text, *original._answer_notes, *original.findings["remedy"]])
     reword_messages(monkeypatch)
     answer = k8slab.ClusterWhatIf([*NODES, *objects]).change(**change)
     assert set(answer.pods["reason"]).isdisjoint(original.pods["reason"])

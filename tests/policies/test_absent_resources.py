@@ -8,8 +8,8 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.datasets import load_trace
+from k8slab.domain.cluster.resources import likely_resource
 from k8slab.domain.notices import collected_warnings
-from k8slab.domain.resources import likely_resource
 from k8slab.errors import UnknownName
 
 QUIET = {"workers": 1, "progress": False}

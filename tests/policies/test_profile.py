@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from k8slab import Cluster, Workload, compare
-from k8slab.domain.api_parsing import (
+from k8slab.domain.cluster.api_parsing import (
     parse_match_labels,
     parse_node_term,
     parse_node_terms,
@@ -15,7 +15,7 @@ from k8slab.domain.api_parsing import (
     parse_selector,
     parse_spread_constraint,
 )
-from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
+from k8slab.domain.cluster.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import Policy, plugins, policy
 from k8slab.policies.preemption import DefaultPreemption

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.pod_spec import Adjustment, HostPort, PodSpec
+from k8slab.domain.cluster.pod_spec import Adjustment, HostPort, PodSpec
 from k8slab.errors import PluginError
 from k8slab.policies import room
 from k8slab.policies.selection import specs

@@ -9,7 +9,7 @@ import pytest
 
 import k8slab
 from k8slab import Cluster, Workload
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.experiments.scheduling.weight_flips import weight_flips

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from k8slab.domain.columns import NodeColumns, PodColumns, Taint, Tolerations
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns, Taint, Tolerations
 
 # Indexed by node state code: ready, not ready, unknown, cordoned.
 STATE_TAINTS = [

@@ -197,9 +197,7 @@ def test_unchanged_objects_of_any_kind_are_safe(lab):
     manifests = [*BY_KUBECTL, *BY_HELM, lab.configuration, definition("Cache", mode=MODE)]
     answer = lab.apply(*manifests)
     assert (answer.verdict, len(answer.pods)) == ("safe", 0), answer.text
-    assert any(
-        note.startswith(f"Found no change in {len(manifests)} applied objects") for note in answer.__k8slab_notes__
-    )
+    assert any(note.startswith(f"Found no change in {len(manifests)} applied objects") for note in answer._answer_notes)
     assert lab.cluster.apply(manifests).verdict == "not evaluated"
 
 

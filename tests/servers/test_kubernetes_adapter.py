@@ -19,7 +19,7 @@ import k8slab
 from k8slab.application.cluster_scheduler import feed, scheduler
 from k8slab.application.cluster_scheduler.election import LeaseElection
 from k8slab.cli import app
-from k8slab.domain.object_store import ObjectKey, StoreUnavailable
+from k8slab.domain.ports.object_store import ObjectKey, StoreUnavailable
 from k8slab.errors import InputWarning
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module

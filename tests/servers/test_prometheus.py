@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from k8slab import KubernetesOrchestrator
-from k8slab.domain.object_store import AccessDenied
+from k8slab.domain.ports.object_store import AccessDenied
 from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure import PrometheusExporter, PrometheusSource
 from k8slab.simulation import RecordedLoad

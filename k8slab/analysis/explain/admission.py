@@ -12,7 +12,7 @@ from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.fit import Demand, Fit
 from k8slab.analysis.explain.obstacles import Obstacles
 from k8slab.application.kueue.controller import KueueController
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.kueue.explanation import PastScheduler, has_no_usable_flavor, latest_misfits
 from k8slab.domain.kueue.flavors import Assignment, FitMode, assign
 from k8slab.domain.kueue.quota import Workload

@@ -13,7 +13,7 @@ import numpy as np
 from k8slab.analysis.explain.filters import PastFilters
 from k8slab.analysis.explain.stays import BOUND, Spans
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 

@@ -6,7 +6,7 @@ import numpy as np
 lazy import pandas as pd
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 
 class WaitChecks(NamedTuple):

@@ -14,9 +14,9 @@ import numpy as np
 
 from k8slab.analysis.explain.filters import DEVICE_FILTERS, Exclusion, Kinds, PastFilters
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Toleration
+from k8slab.domain.cluster.columns import Codes, NodeColumns, PlacedPods, PodColumns, Toleration
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
-from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
 from k8slab.policies.engine.compiled import ignores_other_pods
 from k8slab.policies.snapshot import SchedulingSnapshot

@@ -8,8 +8,8 @@ import numpy as np
 from k8slab.analysis.explain.fit import amount_text
 from k8slab.application.node_autoscaling.karpenter.pools import NODE_LIMIT
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.overcommit import physical_size_in
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.overcommit import physical_size_in
+from k8slab.domain.cluster.resources import CPU
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL, Karpenter

@@ -22,7 +22,7 @@ from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.fit import Fit
 from k8slab.analysis.explain.packing import can_pack, can_share_devices
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.devices import SLICING_LABEL, device_requests
+from k8slab.domain.cluster.devices import SLICING_LABEL, device_requests
 from k8slab.errors import PluginError
 from k8slab.state.past import NotRecorded
 from k8slab.units import counted, format_duration, joined, listed

@@ -20,7 +20,7 @@ from k8slab.application.node_autoscaling.karpenter.controller import Karpenter a
 from k8slab.application.node_autoscaling.karpenter.launching import UNAVAILABLE_NS
 from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.node_autoscaling.cloud import TIMED_OUT, Cloud
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler

@@ -6,9 +6,9 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab.analysis.explain.evidence import LABELS, Evidence
-from k8slab.analysis.page import section
+from k8slab.analysis.reports.page import section
+from k8slab.analysis.reports.table_layout import column_groups
 from k8slab.analysis.runtime.metric_text import format_metric
-from k8slab.analysis.table_layout import column_groups
 
 # The columns of numbers in the table of the longest waits, the most important first.
 _FACTS: Final = (LABELS.at, LABELS.requested, LABELS.free, LABELS.most_free, LABELS.place, LABELS.pending)

@@ -16,7 +16,7 @@ from k8slab.analysis.explain.causes import MEANINGS, Cause
 from k8slab.analysis.explorer.timeline import UNCHECKED, Axis, Steps, Timeline, WorkloadTracks, request_columns
 from k8slab.analysis.frames import resource_column
 from k8slab.analysis.style import for_people, resource_name, sentence
-from k8slab.domain.resources import CPU, PODS, is_gpu, resource_of
+from k8slab.domain.cluster.resources import CPU, PODS, is_gpu, resource_of
 from k8slab.kernels.runtime.node_usage import node_integrals
 
 # Above this number of stays or of waits in one timeline, the page gets means over time instead of pods.

@@ -10,7 +10,7 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.resources import PODS, resource_of
+from k8slab.domain.cluster.resources import PODS, resource_of
 
 # In place of the cause of a wait that no check concerns.
 UNCHECKED: Final = "not checked"

@@ -17,7 +17,7 @@ from k8slab.analysis.explorer.document import Window, build_document
 from k8slab.analysis.explorer.placement_timeline import placement_timeline
 from k8slab.analysis.explorer.run_timeline import run_timeline
 from k8slab.analysis.explorer.timeline import Axis, Timeline
-from k8slab.analysis.page import template
+from k8slab.analysis.reports.page import template
 from k8slab.analysis.runtime.plots.time_axis import run_caption
 from k8slab.analysis.runtime.record import RunRecord
 from k8slab.domain.instants import SECOND_NS
@@ -78,7 +78,7 @@ class Explorer(WritesHtml, SuggestsNames):
             data=_packed(json.dumps(self._data, separators=(",", ":"), allow_nan=False)),
         )
 
-    def __k8slab_report__(self) -> str:
+    def _report_html(self) -> str:
         return self.html
 
     save = WritesHtml.to_html  # The manual lists both names.

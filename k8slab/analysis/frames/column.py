@@ -21,7 +21,7 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.resources import column_of, unit_of
+from k8slab.domain.cluster.resources import column_of, unit_of
 
 
 @dataclass(frozen=True)

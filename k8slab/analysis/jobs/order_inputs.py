@@ -10,9 +10,9 @@ from k8slab.application.jobs.queue_policy import KUBERNETES
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.table import JobTable
-from k8slab.domain.devices import MILLI_PER_UNIT
+from k8slab.domain.cluster.devices import MILLI_PER_UNIT
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS, is_scalar
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY, PODS, is_scalar
 from k8slab.errors import UnknownName
 from k8slab.policies.absent_resources import ABSENT_RESOURCE, nonzero_resources
 from k8slab.units import joined

@@ -5,8 +5,8 @@ from collections import defaultdict
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
-from k8slab.domain.state_codes import TERMINATING_EVENT
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.state_codes import TERMINATING_EVENT
 lazy from k8slab.simulation.runtime.history import History
 lazy from k8slab.simulation.runtime.world import World
 

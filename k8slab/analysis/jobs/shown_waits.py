@@ -6,7 +6,7 @@ from typing import Final
 import numpy as np
 lazy import pandas as pd
 
-from k8slab.domain.run_metrics import WORKFLOW_JCT
+from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
 lazy from k8slab.analysis.trials.trials import Trials
 
 FIRST_WAIT: Final = "wait_mean"

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.topology import TopologyPlacer
 from k8slab.datasets.workload import Workload
-from k8slab.domain.job_columns import PREFERRED_TOPOLOGY, SLICE_TOPOLOGY
+from k8slab.domain.cluster.job_columns import PREFERRED_TOPOLOGY, SLICE_TOPOLOGY
 from k8slab.domain.notices import Notice
 from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, joined

@@ -11,9 +11,9 @@ from k8slab.analysis.jobs.outcomes import COMPLETED, TOO_LARGE
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.arrays import Floats
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.job_columns import WORKFLOW
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import WORKFLOW
 from k8slab.domain.notices import Notice
 from k8slab.simulation.workloads.specs import Job, PodStream
 from k8slab.units import counted

@@ -22,9 +22,9 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.scheduling.batch_scheduler import BatchScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in
+from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
 from k8slab.domain.notices import collected_warnings
-from k8slab.domain.resources import MEMORY
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs

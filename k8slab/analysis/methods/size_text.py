@@ -6,8 +6,8 @@ from typing import Final
 import numpy as np
 
 from k8slab.analysis.methods.clauses import Clause, statements
-from k8slab.domain.overcommit import RATIO_LABELS, highest_ratios, physical_size, ratios_of
-from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
+from k8slab.domain.cluster.overcommit import RATIO_LABELS, highest_ratios, physical_size, ratios_of
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY, PODS
 from k8slab.units import counted, format_amount, joined
 lazy from k8slab.datasets import Cluster, Workload
 lazy from k8slab.domain.arrays import Ints

@@ -4,8 +4,8 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU
 from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.workloads.declared_containers import AXES, DeclaredPod
 from k8slab.simulation.workloads.recorded_series import RecordedSeries

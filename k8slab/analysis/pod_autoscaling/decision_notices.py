@@ -6,8 +6,8 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.pod_autoscaling.call_timing import IN_STEP
 from k8slab.simulation.pod_autoscaling.held_metrics import load_changes
 from k8slab.simulation.pod_autoscaling.recorded_metric import HeldValue

@@ -10,8 +10,8 @@ from k8slab.analysis.runtime.reporter import Frames, Reporter, Section
 from k8slab.application.pod_autoscaling.recommendation_log import ESTIMATES
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.application.pod_autoscaling.vertical_containers import WholePod
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.units import counted, format_amount, listed
 lazy from k8slab.analysis.pod_autoscaling.plots import recommendations

@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.analysis.runtime import node_load, sampled_usage
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.kernels.runtime.node_usage import add_shared_load, interval_integrals
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.overcommit.building import ratios_in

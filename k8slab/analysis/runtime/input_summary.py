@@ -10,7 +10,7 @@ lazy import pandas as pd
 from k8slab._html import card
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.policies import FILTERS
 from k8slab.simulation.runtime.ineffective import ineffective_settings
 from k8slab.simulation.runtime.setting_text import Row, value_row

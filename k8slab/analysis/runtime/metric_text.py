@@ -9,9 +9,9 @@ from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.amounts import gap_number
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.metric import unit_symbol
-from k8slab.domain.run_metrics import DEFINITIONS
-from k8slab.domain.study_metrics import definition_of
+from k8slab.domain.metrics.metric import unit_symbol
+from k8slab.domain.metrics.run_metrics import DEFINITIONS
+from k8slab.domain.metrics.study_metrics import definition_of
 from k8slab.units import format_duration
 
 # The words in the names of metrics that are never negative.

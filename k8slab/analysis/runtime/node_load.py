@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.simulation.runtime.history import Outages, StepFunction
 lazy from k8slab.simulation.runtime.history import History
 lazy from k8slab.simulation.runtime.world import World

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.state_codes import BOUND_EVENT, TERMINATING_EVENT
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.state_codes import BOUND_EVENT, TERMINATING_EVENT
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
 from k8slab.simulation.workloads.serving import hang_intervals

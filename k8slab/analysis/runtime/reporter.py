@@ -14,7 +14,7 @@ lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
 from k8slab.analysis.runtime.hooks import find_hook, uncover_own_members
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError
 from k8slab.files.data_frames import as_pandas

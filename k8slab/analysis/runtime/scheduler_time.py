@@ -6,7 +6,7 @@ from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.analysis.trials.amounts import gap_number
 from k8slab.application.scheduling.decisions import CONFLICT
 from k8slab.domain.arrays import Floats
-from k8slab.domain.run_metrics import BUSY, CONFLICTS
+from k8slab.domain.metrics.run_metrics import BUSY, CONFLICTS
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 

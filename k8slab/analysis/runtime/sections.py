@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.analysis.page import embed_figure, embed_plot, section
+from k8slab.analysis.reports.page import embed_figure, embed_plot, section
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.runtime.reporter import Section, checked_frame
 from k8slab.errors import InputError

@@ -7,9 +7,9 @@ import numpy as np
 from k8slab.analysis.overcommit.usage_doubts import doubtful_usage_notices
 from k8slab.analysis.runtime.reporter import Reporter
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY, is_gpu
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY, is_gpu
 from k8slab.errors import UnknownName
 from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.node_plugins.inputs import reads_usage

@@ -4,7 +4,7 @@ from typing import Protocol
 
 lazy from k8slab.datasets import Cluster, Workload
 lazy from k8slab.domain.arrays import Ints
-lazy from k8slab.domain.resources import ResourceSchema
+lazy from k8slab.domain.cluster.resources import ResourceSchema
 lazy from k8slab.policies import Policy, PolicyLike
 lazy from k8slab.policies.results import Eviction
 lazy from k8slab.policies.snapshot import SchedulingSnapshot

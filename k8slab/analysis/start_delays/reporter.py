@@ -14,8 +14,8 @@ from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.analysis.start_delays.intervals import FETCHED, FRAME, HELD, SHARED, item_words, needed_items
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_metrics import START_DELAY
 from k8slab.domain.notices import Notice
-from k8slab.domain.run_metrics import START_DELAY
 from k8slab.units import format_duration, joined, listed
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.analysis.start_delays.plot import start_delays

@@ -6,7 +6,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.metric import Metric
+from k8slab.domain.metrics.metric import Metric
 from k8slab.units import format_duration
 
 _LEVEL_DIGITS: Final = 3

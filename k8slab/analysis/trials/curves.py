@@ -15,7 +15,7 @@ from k8slab.analysis.trials.findings import HEDGE, Finding, scope_text, sentence
 from k8slab.analysis.trials.labels import label_text
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.domain.arrays import Ints
-from k8slab.domain.directions import as_cost
+from k8slab.domain.metrics.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
 _MIN_POINTS: Final = 3

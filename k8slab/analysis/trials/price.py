@@ -7,8 +7,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.directions import HIGHER
-from k8slab.domain.run_metrics import PRICES
+from k8slab.domain.metrics.directions import HIGHER
+from k8slab.domain.metrics.run_metrics import PRICES
 lazy from k8slab.analysis.trials.trials import Trials
 
 # The name of a parameter that sets or limits the number of nodes or replicas.

@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, Self
 
-from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.units import joined
@@ -78,7 +78,7 @@ class Answering(Protocol):
     __k8slab_question__: Question
 
     @property
-    def __k8slab_study__(self) -> Study: ...
+    def _study(self) -> Study: ...
     def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self: ...
 
 
@@ -89,7 +89,7 @@ def question_of(result: Answering) -> Question:
 
 def study_of(result: Answering) -> Study:
     """Return the data of a result that writers read."""
-    return result.__k8slab_study__
+    return result._study
 
 
 def _metric_names(metric: MetricNames) -> tuple[str, ...]:

@@ -3,10 +3,10 @@
 from collections.abc import Container, Iterable, Mapping, Sequence
 
 from k8slab.analysis.runtime.result_names import DISPLACED
-from k8slab.domain.directions import HIGHER
-from k8slab.domain.metric import Guardrail, Metric, users_metric
-from k8slab.domain.run_metrics import WORKFLOW_JCT
-from k8slab.domain.study_metrics import definition_of
+from k8slab.domain.metrics.directions import HIGHER
+from k8slab.domain.metrics.metric import Guardrail, Metric, users_metric
+from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
+from k8slab.domain.metrics.study_metrics import definition_of
 
 
 def record_of(column: str, sources: Iterable[str], unit: str = "", name: str = "") -> Metric:

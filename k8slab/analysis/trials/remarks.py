@@ -6,8 +6,8 @@ from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.runtime.scheduler_time import work_sentence
 from k8slab.analysis.trials.findings import HEDGE
 from k8slab.analysis.trials.study import Study
-from k8slab.domain.run_metrics import BUSY, CONFLICTS
-from k8slab.domain.study_metrics import definition_of
+from k8slab.domain.metrics.run_metrics import BUSY, CONFLICTS
+from k8slab.domain.metrics.study_metrics import definition_of
 from k8slab.units import joined
 
 

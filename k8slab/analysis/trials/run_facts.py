@@ -29,7 +29,7 @@ class RunFacts(NamedTuple):
     def of(cls, run: RunRecord) -> RunFacts:
         """Return the facts of a run."""
         unseeded = {"a global generator"} if run.world.deciding_state.has_drawn else set()
-        return cls(run.__k8slab_draws__ | unseeded, omitted_workflows(run))
+        return cls(run._draws | unseeded, omitted_workflows(run))
 
 
 def saved_facts(runs: Iterable[tuple[Any, RunFacts]]) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from k8slab.analysis.latex import TextTable
+from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.pairing import OWN
 from k8slab.analysis.trials.study import Study

@@ -18,11 +18,11 @@ from k8slab.analysis.trials.omissions import Omissions
 from k8slab.analysis.trials.question import MetricNames
 from k8slab.analysis.trials.records import record_of
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.directions import HIGHER, LOWER, as_cost
-from k8slab.domain.metric import Guardrail, Metric
+from k8slab.domain.metrics.directions import HIGHER, LOWER, as_cost
+from k8slab.domain.metrics.metric import Guardrail, Metric
+from k8slab.domain.metrics.run_metrics import JOB_TIMES, OVERFILLED, STRANDED
+from k8slab.domain.metrics.study_metrics import SOURCES, guardrail_rank
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.run_metrics import JOB_TIMES, OVERFILLED, STRANDED
-from k8slab.domain.study_metrics import SOURCES, guardrail_rank
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, joined
 

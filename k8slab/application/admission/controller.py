@@ -32,15 +32,15 @@ from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_z
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.admission.usage import pod_usage
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, PodColumns
+from k8slab.domain.cluster.columns import NEVER, PodColumns
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS, unit_of
+from k8slab.domain.cluster.row_map import RowMap
+from k8slab.domain.cluster.state_codes import FAILED, SUCCEEDED
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_event
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort, CommandPort, EventSinkPort
-from k8slab.domain.resources import CPU, MEMORY, PODS, unit_of
-from k8slab.domain.row_map import RowMap
-from k8slab.domain.run_tables import emit_event
-from k8slab.domain.state_codes import FAILED, SUCCEEDED
 from k8slab.errors import UnknownName
 
 Limits = tuple[tuple[str, int], ...]

@@ -11,8 +11,8 @@ from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem
 from k8slab.domain.admission.quota import ResourceQuota
 from k8slab.domain.admission.resource_lists import Amount, format_amount
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES, ScopeSelector
-from k8slab.domain.api_parsing import check_field_types, expect_list
-from k8slab.domain.resources import is_known
+from k8slab.domain.cluster.api_parsing import check_field_types, expect_list
+from k8slab.domain.cluster.resources import is_known
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.units import Quantity, parse_quantity

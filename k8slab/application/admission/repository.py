@@ -7,12 +7,12 @@ import numpy as np
 from k8slab.application.admission.controller import AdmissionController, Limits
 from k8slab.application.runtime.ledger import lock_of
 from k8slab.domain.arrays import Ints
-from k8slab.domain.entity_columns import check_pod, request_of, spec_of
+from k8slab.domain.cluster.entity_columns import check_pod, request_of, spec_of
+from k8slab.domain.cluster.pod_spec import PLAIN
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.state_codes import SUCCEEDED
 from k8slab.domain.models import Pod, PodPhase
-from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.ports import ClockPort, ClusterStatePort, PodRepositoryPort
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import AdmissionRefused
 from k8slab.units import bytes_to_mib, milli_to_cores
 

@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 from k8slab.application.cluster_scheduler.ports import ApiServer, PodEntry
 from k8slab.application.cluster_scheduler.timestamps import micro_time, second_time
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import (
+from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import (
     Bind,
     Body,
     Create,
@@ -22,7 +23,6 @@ from k8slab.domain.object_store import (
     StoreUnavailable,
     VersionConflict,
 )
-from k8slab.domain.ports import TimePort
 
 Done = Callable[[StoreError | None], None]
 

@@ -21,8 +21,8 @@ from k8slab.application.cluster_scheduler.queue import PendingQueue
 from k8slab.application.cluster_scheduler.volumes import VolumeChoice, binding_status, volume_patch
 from k8slab.application.scheduling.observer import AttemptResult
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import ObjectKey, StoreError, StoreUnavailable, VersionConflict
 from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import ObjectKey, StoreError, StoreUnavailable, VersionConflict
 
 _LOG: Final = logging.getLogger("k8slab")
 # The default bindTimeoutSeconds of kube-scheduler.

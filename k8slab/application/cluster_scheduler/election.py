@@ -14,7 +14,8 @@ from typing import Any, Final
 from k8slab.application.cluster_scheduler.ports import ApiServer
 from k8slab.application.cluster_scheduler.timestamps import micro_time
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import (
+from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import (
     Body,
     Create,
     ObjectKey,
@@ -24,7 +25,6 @@ from k8slab.domain.object_store import (
     Update,
     VersionConflict,
 )
-from k8slab.domain.ports import TimePort
 
 _LOG: Final = logging.getLogger("k8slab")
 # The ratios of kube-scheduler's defaults: a duration of 15 s, a renew deadline of 10 s and a retry period of 2 s.

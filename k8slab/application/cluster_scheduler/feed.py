@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 from typing import Final, NamedTuple
 
-from k8slab.domain.object_store import (
+from k8slab.domain.ports.object_store import (
     AccessDenied,
     ObjectSourcePort,
     StoredObject,

@@ -25,8 +25,8 @@ from k8slab.application.cluster_scheduler.queue import PendingQueue
 from k8slab.application.cluster_scheduler.volumes import choose_volumes
 from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import ObjectKey, ObjectSourcePort, WatchEvent
 from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import ObjectKey, ObjectSourcePort, WatchEvent
 from k8slab.units import counted
 
 Message = Listed | WatchEvent | Answer | Exception

@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints
-from k8slab.domain.object_store import Body, ObjectKey, ObjectSourcePort, ObjectWriterPort, StoredObject
+from k8slab.domain.cluster.api_objects import DisruptionBudget
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.object_store import Body, ObjectKey, ObjectSourcePort, ObjectWriterPort, StoredObject
 
 
 class ApiServer(ObjectSourcePort, ObjectWriterPort, Protocol):

@@ -21,10 +21,10 @@ from k8slab.application.cluster_scheduler.placing import CachePlacer
 from k8slab.application.cluster_scheduler.ports import ApiServer, Cache
 from k8slab.application.cluster_scheduler.warm_up import warm_up
 from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
-from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.cluster.api_objects import ApiObjects
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import ObjectKey, StoredObject, StoreError
 from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import ObjectKey, StoredObject, StoreError
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.versions import KubernetesVersion, following_cluster, version_notices, version_reason

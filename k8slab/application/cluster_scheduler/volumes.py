@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
 from k8slab.domain.claims.subjects import NodeFacts, claiming_pods
-from k8slab.domain.object_store import Body, ObjectKey
+from k8slab.domain.ports.object_store import Body, ObjectKey
 from k8slab.policies.claims.view import claim_ledger
 
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"

@@ -9,9 +9,9 @@ from k8slab.application.custom_controllers.protocol import Controller, read_sett
 from k8slab.application.custom_controllers.runner import ControllerRunner
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.runtime.live_cluster import LiveCluster
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.instants import from_ns
 from k8slab.domain.ports import ClusterStatePort, MetricsPort, NodeRepositoryPort
-from k8slab.domain.row_map import RowMap
 from k8slab.domain.streams import Streams
 from k8slab.errors import StateConflict
 

@@ -10,15 +10,15 @@ from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.application.node_autoscaling.node_removal import remove_node_with_pods
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes32
+from k8slab.domain.cluster.columns import Codes32
+from k8slab.domain.cluster.pod_spec import HOSTNAME
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.taints import taint_text
 from k8slab.domain.instants import from_ns
+from k8slab.domain.metrics.run_tables import emit_node_scaling
 from k8slab.domain.models import Node, NodeState
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL, NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, NodeRepositoryPort
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.run_tables import emit_node_scaling
-from k8slab.domain.taints import taint_text
 from k8slab.errors import InputError
 from k8slab.units import bytes_to_mib, milli_to_cores
 

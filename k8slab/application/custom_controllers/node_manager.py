@@ -11,12 +11,12 @@ from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.application.node_autoscaling.node_removal import remove_node_with_pods
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes32, Taint
+from k8slab.domain.cluster.columns import NEVER, Codes32, Taint
+from k8slab.domain.cluster.state_codes import CORDONED
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_node_scaling
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.run_tables import emit_node_scaling
-from k8slab.domain.state_codes import CORDONED
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.units import counted

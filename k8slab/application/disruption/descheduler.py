@@ -11,7 +11,7 @@ from k8slab.application.disruption.descheduler_strategies import STRATEGIES
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import with_room
+from k8slab.domain.cluster.columns import with_room
 from k8slab.domain.disruption.descheduler_policy import DeschedulerPolicy, Strategy
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, UsagePort

@@ -15,7 +15,12 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, PodColumns, Taint, Taints, Tolerations
+from k8slab.domain.cluster.columns import Codes, PodColumns, Taint, Taints, Tolerations
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec, PodTerm, Selector
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.selectors import selector_mask, selects
+from k8slab.domain.cluster.state_codes import CORDONED, READY
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.domain.disruption.descheduler_policy import CREATED_AGO, STARTED_AGO, PodScope, Protections, Strategy
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import (
@@ -24,13 +29,8 @@ from k8slab.domain.node_autoscaling.disruption_labels import (
     PREFER_NO_EVICTION,
     SCRATCH_STORAGE,
 )
-from k8slab.domain.pod_spec import PLAIN, PodSpec, PodTerm, Selector
 from k8slab.domain.ports import ClusterStatePort, UsagePort
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.selectors import selector_mask, selects
-from k8slab.domain.state_codes import CORDONED, READY
-from k8slab.domain.taints import any_untolerated
 from k8slab.policies.plugins.node_affinity import matching_nodes
 
 _CORDON: Final = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")

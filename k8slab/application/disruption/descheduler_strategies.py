@@ -12,7 +12,12 @@ import numpy as np
 
 from k8slab.application.disruption.descheduler_cycle import Cycle
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Taint, Tolerations
+from k8slab.domain.cluster.columns import Taint, Tolerations
+from k8slab.domain.cluster.overcommit import physical_size_in
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec, PodTerm, SpreadConstraint
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
+from k8slab.domain.cluster.selectors import node_term_mask
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.domain.disruption import descheduler_policy as names
 from k8slab.domain.disruption.descheduler_policy import Strategy
 from k8slab.domain.disruption.descheduling import (
@@ -27,11 +32,6 @@ from k8slab.domain.disruption.descheduling import (
 )
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import GUARANTEED, PREFER_NO_EVICTION, QOS
-from k8slab.domain.overcommit import physical_size_in
-from k8slab.domain.pod_spec import PLAIN, PodSpec, PodTerm, SpreadConstraint
-from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.domain.selectors import node_term_mask
-from k8slab.domain.taints import any_untolerated
 from k8slab.policies.plugins.node_affinity import matching_nodes
 
 # Requests the eviction of a pod of the cycle, and returns whether it is evicted.

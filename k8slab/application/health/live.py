@@ -13,6 +13,9 @@ from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.row_map import RowMap
+from k8slab.domain.cluster.silent_nodes import returns_as, set_returns_as
+from k8slab.domain.cluster.state_codes import CORDONED, UNKNOWN
 from k8slab.domain.health.node_lifecycle.node_taints import UNREACHABLE, UNSCHEDULABLE
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import NodeState, Pod
@@ -27,9 +30,6 @@ from k8slab.domain.ports import (
 )
 from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.replicas import replicate
-from k8slab.domain.row_map import RowMap
-from k8slab.domain.silent_nodes import returns_as, set_returns_as
-from k8slab.domain.state_codes import CORDONED, UNKNOWN
 from k8slab.errors import UnknownName
 
 

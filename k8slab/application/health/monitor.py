@@ -10,16 +10,16 @@ from k8slab.application.health.listening import ListeningTime
 from k8slab.application.health.pauses import PauseDetector
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
-from k8slab.domain.entity_columns import taints_of
+from k8slab.domain.cluster.entity_columns import taints_of
+from k8slab.domain.cluster.resources import PODS
+from k8slab.domain.cluster.silent_nodes import RETURNS_AS, is_silent, keep_failure_label
+from k8slab.domain.cluster.state_codes import CORDONED, FAILED, READY, RUNNING
 from k8slab.domain.health.detectors import FailureDetector, FixedTimeout
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns, to_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.ports.column_reads import ColumnReadsPort
-from k8slab.domain.resources import PODS
-from k8slab.domain.silent_nodes import RETURNS_AS, is_silent, keep_failure_label
-from k8slab.domain.state_codes import CORDONED, FAILED, READY, RUNNING
 
 HEARTBEAT_TIMEOUT_NS: Final = 30 * SECOND_NS
 INTERVAL_S: Final = 10.0

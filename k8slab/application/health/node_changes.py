@@ -3,11 +3,11 @@
 import re
 from typing import Final
 
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
+from k8slab.domain.cluster.manifest_taints import taints_as_text
+from k8slab.domain.cluster.taints import EFFECTS
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.manifest_taints import taints_as_text
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError
 
 # The pods of a deleted node stay bound for a while, so the state keeps the node, with this taint, until they are gone.

@@ -9,11 +9,11 @@ import numpy.typing as npt
 from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.row_map import RowMap
+from k8slab.domain.cluster.state_codes import CORDONED, NOT_READY, READY, UNKNOWN
 from k8slab.domain.health.node_lifecycle.heartbeats import STATUS_UNKNOWN
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, HeartbeatPort
-from k8slab.domain.row_map import RowMap
-from k8slab.domain.state_codes import CORDONED, NOT_READY, READY, UNKNOWN
 
 # An entry of `_saved_readiness` without pods.
 _NO_PODS: Final = (np.zeros(0, dtype=np.int64),) * 3

@@ -21,7 +21,9 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes, Taints
+from k8slab.domain.cluster.columns import NEVER, Codes, Taints
+from k8slab.domain.cluster.row_map import RowMap
+from k8slab.domain.cluster.state_codes import NOT_READY, UNKNOWN
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue, QueueMemory
 from k8slab.domain.health.node_lifecycle.node_taints import (
     UNSCHEDULABLE,
@@ -40,11 +42,9 @@ from k8slab.domain.health.node_lifecycle.zones import (
     zone_key,
 )
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_event
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, Record
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.row_map import RowMap
-from k8slab.domain.run_tables import emit_event
-from k8slab.domain.state_codes import NOT_READY, UNKNOWN
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
 # The upstream controller processes its queues every 100 ms.

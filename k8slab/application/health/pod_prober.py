@@ -15,11 +15,11 @@ import numpy.typing as npt
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes32
+from k8slab.domain.cluster.columns import NEVER, Codes32
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.health.probe_times import ContainerHistory, Probes, predict_probe_outcome
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
 # Exit code of a container that the kubelet kills: 128 + SIGKILL.

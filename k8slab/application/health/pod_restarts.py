@@ -5,14 +5,14 @@ from collections.abc import Callable, Mapping, Sequence
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.row_map import RowMap
+from k8slab.domain.cluster.state_codes import FAILED, SUCCEEDED
 from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, restart_after_exit, should_reschedule
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_healing
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.row_map import RowMap
-from k8slab.domain.run_tables import emit_healing
-from k8slab.domain.state_codes import FAILED, SUCCEEDED
 
 
 class PodRestarts:

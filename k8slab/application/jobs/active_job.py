@@ -6,12 +6,12 @@ import numpy as np
 
 from k8slab.application.jobs.queued_job import OrderInputs, QueuedJob
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.overcommit import physical_size_in
+from k8slab.domain.cluster.resources import CPU
+from k8slab.domain.cluster.state_codes import SUCCEEDED
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.overcommit import physical_size_in
 from k8slab.domain.ports import ClockPort, ClusterStatePort
-from k8slab.domain.resources import CPU
-from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import InputError
 lazy from k8slab.application.jobs.progress import JobProgress
 

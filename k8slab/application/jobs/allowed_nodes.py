@@ -10,7 +10,7 @@ from collections.abc import Hashable, Sequence
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies import Policy
 from k8slab.policies.engine.compiled import allowed_nodes

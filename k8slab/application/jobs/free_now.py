@@ -8,9 +8,9 @@ from k8slab import kernels
 from k8slab.application.jobs.capacity import CapacityModel
 from k8slab.application.jobs.tracker import JobTracker
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import with_room
+from k8slab.domain.cluster.columns import with_room
+from k8slab.domain.cluster.state_codes import BOUND_EVENT, POD_ADDED_EVENT
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.state_codes import BOUND_EVENT, POD_ADDED_EVENT
 lazy from k8slab.kernels.jobs.capacity import FreeCapacity
 
 

@@ -19,7 +19,7 @@ from k8slab.application.jobs.allocating.bids import Bid
 from k8slab.application.jobs.allocating.division import Division
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room
 from k8slab.application.jobs.queued_job import QueuedJob
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.units import duration_ns
 
 __all__ = [

@@ -33,7 +33,7 @@ from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, with_room
+from k8slab.domain.cluster.columns import NEVER, with_room
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import PluginError
 

@@ -16,7 +16,7 @@ from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 NO_JOB: Final = -1
 

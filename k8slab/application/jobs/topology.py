@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.job_columns import topology_key
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.job_columns import topology_key
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.domain.topology.columns import request_of
 from k8slab.domain.topology.placement import fitting_pods, place
 from k8slab.domain.topology.request import TopologyRequest

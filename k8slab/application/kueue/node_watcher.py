@@ -7,11 +7,11 @@ import numpy as np
 
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.state_codes import READY
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.nodes import Nodes, NodeUsage
 from k8slab.domain.kueue.quota import Workload
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.state_codes import READY
 
 NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
 

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from k8slab.domain.columns import Tolerations
+from k8slab.domain.cluster.columns import Tolerations
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.kueue.nodes import PodNeeds
 from k8slab.domain.kueue.quota import PodSet
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.topology.request import TopologyRequest
 
 # The index of a pod's template, followed by its requests.

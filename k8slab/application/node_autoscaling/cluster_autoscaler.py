@@ -25,12 +25,12 @@ from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits, ScaleUpP
 from k8slab.application.node_autoscaling.soft_taints import SoftTainter
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_event, emit_node_scaling
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.run_tables import emit_event, emit_node_scaling
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 from k8slab.policies.policy import Policy

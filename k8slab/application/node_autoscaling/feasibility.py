@@ -16,14 +16,14 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
-from k8slab.domain.devices import device_requests
+from k8slab.domain.cluster.columns import Codes32, NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import device_requests
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.state_codes import READY
+from k8slab.domain.cluster.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
-from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
-from k8slab.domain.state_codes import READY
-from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.engine.compiled import is_static, unsupported_field
 from k8slab.policies.engine.static_tables import allowed_nodes_of_all

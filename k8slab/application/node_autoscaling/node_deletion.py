@@ -10,10 +10,10 @@ from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes, Taint
+from k8slab.domain.cluster.columns import NEVER, Codes, Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import ClusterStatePort
 
 TAINT: Final = Taint("ToBeDeletedByClusterAutoscaler")

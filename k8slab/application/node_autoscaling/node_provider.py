@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes32
+from k8slab.domain.cluster.columns import Codes32
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 
 

@@ -11,9 +11,9 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import with_room
+from k8slab.domain.cluster.columns import with_room
+from k8slab.domain.cluster.state_codes import BOUND_EVENT
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
-from k8slab.domain.state_codes import BOUND_EVENT
 lazy from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
 # By event type: whether the event takes a pod off its node.

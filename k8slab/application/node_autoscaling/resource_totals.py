@@ -12,9 +12,9 @@ from k8slab import kernels
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
-from k8slab.domain.overcommit import physical_size_in
+from k8slab.domain.cluster.overcommit import physical_size_in
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.resources import CPU
 
 
 @dataclass(frozen=True)

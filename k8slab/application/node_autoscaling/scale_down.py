@@ -32,7 +32,9 @@ from k8slab.application.node_autoscaling.node_provider import ManagedGroup, Node
 from k8slab.application.node_autoscaling.resource_totals import ResourceTotals
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, with_room
+from k8slab.domain.cluster.columns import NEVER, with_room
+from k8slab.domain.cluster.reservations import move_reservations
+from k8slab.domain.cluster.resources import CPU, MEMORY, is_gpu
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
@@ -49,8 +51,6 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.reservations import move_reservations
-from k8slab.domain.resources import CPU, MEMORY, is_gpu
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.trial import DRAINED, Drains
 lazy from k8slab.kernels.node_autoscaling.scale_down import EligibilityRules

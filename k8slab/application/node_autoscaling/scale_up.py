@@ -31,7 +31,9 @@ from k8slab.application.node_autoscaling.pod_ages import NewPodDelay
 from k8slab.application.node_autoscaling.resource_totals import ResourceRange, ResourceTotals
 from k8slab.application.node_autoscaling.similar_groups import BalancingRules, SimilarGroups
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes32
+from k8slab.domain.cluster.columns import Codes32
+from k8slab.domain.cluster.reservations import move_reservations
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.balancing import balance
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order
@@ -39,8 +41,6 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Expansio
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize, cluster_capacity_limit, min_limit
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.reservations import move_reservations
-from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on_new_nodes
 from k8slab.policies.trials.trial import Trial

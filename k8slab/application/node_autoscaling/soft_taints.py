@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from typing import Final
 
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
 from k8slab.domain.ports import ClusterStatePort
 
 # Upstream also stores the time in the taint's value. Without it, all candidates share one taint.

@@ -6,10 +6,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes32
+from k8slab.domain.cluster.columns import NEVER, Codes32
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, MetricSpec, MetricUnavailable
 from k8slab.domain.ports import MetricsPort
-from k8slab.domain.resources import CPU
 from k8slab.kernels.pod_autoscaling.horizontal_columns import HpaMetrics
 
 _MILLI: Final = 1000

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple, Protocol
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.cluster.running_requests import running_requests
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.running_requests import running_requests
 
 CPU_AXIS: Final = 0
 MEMORY_AXIS: Final = 1

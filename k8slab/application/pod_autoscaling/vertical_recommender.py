@@ -13,7 +13,7 @@ import numpy.typing as npt
 lazy import pandas as pd
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.pod_autoscaling.vertical.estimates import (
     CONFIDENCE_INTERVAL_NS,
     LOWER,

@@ -14,9 +14,9 @@ from k8slab.application.storage import values
 from k8slab.application.storage.deployments import stored_deployments
 from k8slab.application.storage.healing import stored_settings
 from k8slab.application.workloads.restorable import DeploymentTable
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.domain.health.node_lifecycle.eviction_queue import QueueMemory
-from k8slab.domain.resources import ResourceSchema
 
 Parts = dict[str, Any]
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from k8slab.application.runtime.calendar import Calendar, Rank, Ticks
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import AutoScalerPort, ClockPort, ConsensusPort, ControllerPort, HealthMonitorPort
 from k8slab.domain.raft.errors import NotLeader

@@ -7,11 +7,11 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.application.health.healing_events import healing_event
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import CommandPort, StateReadPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
-from k8slab.domain.run_tables import TABLES
 from k8slab.errors import UnknownName
 
 ROWS_KEPT: Final = 1000

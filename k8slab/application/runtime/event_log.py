@@ -1,4 +1,4 @@
-"""An in-memory log of controller events, with the tables defined in k8slab.domain.run_tables."""
+"""An in-memory log of controller events, with the tables defined in k8slab.domain.metrics.run_tables."""
 
 from itertools import chain
 from operator import itemgetter
@@ -7,7 +7,7 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.metrics.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
 _SEQUENCE_TYPES: Final = frozenset((np.ndarray, list))

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from k8slab.domain.pod_spec import WORKLOAD as WORKLOAD
+from k8slab.domain.cluster.pod_spec import WORKLOAD as WORKLOAD
 
 # The revision of the template that a pod was created from. The first revision of a workload has no label.
 REVISION: Final = "k8slab.io/revision"

@@ -10,9 +10,9 @@ import numpy as np
 
 from k8slab.application.scheduling.controller import SchedulingController, is_waiting
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.metrics.run_tables import emit_event
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
-from k8slab.domain.run_tables import emit_event
 from k8slab.units import format_duration
 
 # What became of a pod in a decision. It stays OPEN if the run ends first, or if the pod is deleted.

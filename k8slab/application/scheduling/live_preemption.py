@@ -5,10 +5,10 @@ from collections.abc import Callable
 import numpy as np
 
 from k8slab.application.scheduling.preemptor import Preemptor
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.models import Pod
 from k8slab.domain.ports import ClusterStatePort, TimePort
-from k8slab.domain.row_map import RowMap
 
 
 class LivePreemption:

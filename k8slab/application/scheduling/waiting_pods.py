@@ -8,9 +8,9 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.runtime.ledger import Ledger, state_of
+from k8slab.domain.cluster.state_codes import BOUND_EVENT
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.policies import Policy, plugins
 from k8slab.policies.node_plugins.inputs import TIME, reads_lifetimes
 from k8slab.policies.node_plugins.plugin import NodeFilter

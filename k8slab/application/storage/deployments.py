@@ -15,13 +15,13 @@ from k8slab.application.storage.values import Deployment, RolloutProgress, Templ
 from k8slab.application.workloads.restorable import DeploymentTable, RestorableWorkloads
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import WorkloadSpec
-from k8slab.domain.entity_columns import extended_amounts, tracked_vector
+from k8slab.domain.cluster.entity_columns import extended_amounts, tracked_vector
+from k8slab.domain.cluster.pod_spec import PLAIN
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.object_store import StoreError
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
-from k8slab.domain.pod_spec import PLAIN
+from k8slab.domain.ports.object_store import StoreError
 from k8slab.domain.ports.storage import StoredPartPort
-from k8slab.domain.resources import ResourceSchema
 
 
 def autoscalers(live: LiveCluster) -> list[StoredPartPort]:

@@ -10,9 +10,9 @@ from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Cordon, DrainProgress, Evictor
 from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.application.storage.values import AdmittedEvictions, Drain, TableRow, Termination
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.domain.models import AutoScalingConfig, SelfHealingEvent
 from k8slab.domain.ports import StateReadPort
-from k8slab.domain.run_tables import TABLES
 lazy from k8slab.application.health.self_healer import SelfHealer
 lazy from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 

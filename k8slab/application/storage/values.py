@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from k8slab.application.workloads.spec import Strategy
-from k8slab.domain.columns import Tolerations
+from k8slab.domain.cluster.columns import Tolerations
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.health.probe_times import Probes
-from k8slab.domain.pod_spec import PodSpec
 
 
 @dataclass(frozen=True, kw_only=True)

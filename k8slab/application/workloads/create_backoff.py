@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from k8slab.application.workloads.spec import Kind
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 
 # The first and the longest delay: client-go's DefaultControllerRateLimiter, and the Job controller's own limiter.

@@ -9,9 +9,9 @@ import numpy as np
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 
 # Retry interval for a DaemonSet pod that does not fit on its node.
 RETRY_NS: Final = 60 * SECOND_NS

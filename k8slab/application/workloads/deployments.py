@@ -14,7 +14,7 @@ import numpy as np
 from k8slab.application.workloads.pods import Reconciler
 from k8slab.application.workloads.rollouts import Rollout, is_draft
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 
 def rolling_step(sizes: Sequence[int], available: Sequence[int], replicas: int, strategy: Strategy) -> list[int]:

@@ -6,9 +6,9 @@ from typing import ClassVar, Final
 
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import Codes, Names
-from k8slab.domain.pod_spec import PodSpec, Requirement
-from k8slab.domain.selectors import node_terms_mask, selector_mask
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.pod_spec import PodSpec, Requirement
+from k8slab.domain.cluster.selectors import node_terms_mask, selector_mask
 
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"

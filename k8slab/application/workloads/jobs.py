@@ -13,11 +13,11 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.state_codes import SUCCEEDED
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import Change
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.units import counted
 
 # Initial and maximum delay before a failed Job pod is replaced. The delay doubles with each failure until a pod

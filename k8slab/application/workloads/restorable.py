@@ -16,10 +16,10 @@ import numpy as np
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.application.workloads.rollouts import Rollout, same_template
-from k8slab.domain.api_objects import Service
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodSpec, Requirement
+from k8slab.domain.cluster.api_objects import Service
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PLAIN, PodSpec, Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.errors import InputError
 

@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 from k8slab.application.runtime.labels import TEMPLATE_DIGEST
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
-from k8slab.domain.columns import NEVER
-from k8slab.domain.pod_spec import PodTerm, Selector
-from k8slab.domain.running_requests import RUNNING_LABELS
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.pod_spec import PodTerm, Selector
+from k8slab.domain.cluster.running_requests import RUNNING_LABELS
 from k8slab.errors import InputError
 
 # The values of `RolloutStatus.state`, which frames show as text.

@@ -8,10 +8,10 @@ import numpy as np
 
 from k8slab.application.runtime.labels import REVISION
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes, Names, Taint, Toleration, Tolerations
+from k8slab.domain.cluster.columns import NEVER, Codes, Names, Taint, Toleration, Tolerations
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
 from k8slab.domain.disruption.budgets import IntOrPercent, scaled_value
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.errors import InputError
 from k8slab.validation import error_context
 

@@ -11,7 +11,7 @@ import numpy as np
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.ports.state import is_terminating
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from k8slab.conformance.controllers.times import ns, seconds
-from k8slab.domain.columns import Taint, Toleration
+from k8slab.domain.cluster.columns import Taint, Toleration
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
 from k8slab.domain.health.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeObservation
 from k8slab.domain.health.node_lifecycle.node_taints import (

@@ -30,7 +30,7 @@ from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, adm
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits
 from k8slab.domain.admission.resource_lists import Amount, exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.limits import MAX_INT32, MIN_INT32
 
 _DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}

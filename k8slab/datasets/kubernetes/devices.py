@@ -10,8 +10,8 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.requests import Amounts
-from k8slab.domain.devices import INDEX_LABEL, MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL
-from k8slab.domain.resources import GPU
+from k8slab.domain.cluster.devices import INDEX_LABEL, MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL
+from k8slab.domain.cluster.resources import GPU
 from k8slab.errors import InputError
 
 _PREFIX: Final = "alibabacloud.com/"

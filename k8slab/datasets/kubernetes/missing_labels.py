@@ -5,9 +5,9 @@ from collections.abc import Callable, Container, Iterable
 import numpy as np
 
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import NodeTerms, PodSpec, Requirement
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import NodeTerms, PodSpec, Requirement
 
 
 def label_notices(specs: Codes[PodSpec], keys: Container[str], known: Iterable[Notice]) -> list[Notice]:

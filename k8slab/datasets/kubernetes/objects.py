@@ -12,11 +12,11 @@ from k8slab.datasets.kubernetes.ownership import derived_selector
 from k8slab.datasets.kubernetes.pod_index import OwnerName, PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.server_version import server_version
-from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
-from k8slab.domain.api_parsing import describe, parse_match_labels, parse_selector
+from k8slab.domain.cluster.api_objects import ApiObjects, Controller, DisruptionBudget, Service
+from k8slab.domain.cluster.api_parsing import describe, parse_match_labels, parse_selector
+from k8slab.domain.cluster.pod_spec import Owner, Selector
+from k8slab.domain.cluster.selectors import selects
 from k8slab.domain.disruption.budgets import BudgetSpec
-from k8slab.domain.pod_spec import Owner, Selector
-from k8slab.domain.selectors import selects
 from k8slab.limits import MAX_INT32
 from k8slab.validation import error_context
 

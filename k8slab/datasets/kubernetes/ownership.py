@@ -9,9 +9,9 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.pod_index import OwnerName, PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
-from k8slab.domain.api_parsing import parse_match_labels, parse_selector
-from k8slab.domain.pod_spec import Selector
-from k8slab.domain.selectors import selects
+from k8slab.domain.cluster.api_parsing import parse_match_labels, parse_selector
+from k8slab.domain.cluster.pod_spec import Selector
+from k8slab.domain.cluster.selectors import selects
 
 # StatefulSets come first because their pod names are fixed. Other controllers pick names that are still free.
 CONTROLLER_KINDS: Final = ("StatefulSet", "DaemonSet", "Deployment", "ReplicaSet", "ReplicationController", "Job")

@@ -41,9 +41,9 @@ from k8slab.datasets.kubernetes.selection import in_arrival_order, is_scheduled_
 from k8slab.datasets.kubernetes.separate_pods import left_out_notices, with_default_selectors
 from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.sources import Source
-from k8slab.domain.api_objects import NOTHING, ApiObjects
+from k8slab.domain.cluster.api_objects import NOTHING, ApiObjects
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.units import counted
 

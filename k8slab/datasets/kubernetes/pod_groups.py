@@ -6,7 +6,7 @@ from typing import Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.pods import is_pending
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
 from k8slab.limits import MAX_INT32
 
 # The labels and annotations by which a pod names the PodGroup of a scheduler other than kube-scheduler.

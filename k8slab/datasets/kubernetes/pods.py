@@ -20,15 +20,15 @@ from k8slab.datasets.kubernetes.requests import (
     pod_request,
     resize_is_infeasible,
 )
-from k8slab.domain.api_parsing import (
+from k8slab.domain.cluster.api_parsing import (
     UNVALIDATED,
     parse_node_term,
     parse_node_terms,
     parse_selector,
     parse_spread_constraint,
 )
-from k8slab.domain.columns import NOT_STARTED, TERMINATING_STATES, Toleration, Tolerations
-from k8slab.domain.pod_spec import (
+from k8slab.domain.cluster.columns import NOT_STARTED, TERMINATING_STATES, Toleration, Tolerations
+from k8slab.domain.cluster.pod_spec import (
     HOST_NETWORK_USERS_FEATURE,
     RESTART_ALL_FEATURE,
     Adjustment,
@@ -42,7 +42,7 @@ from k8slab.domain.pod_spec import (
     SpreadConstraint,
     default_pull_policy,
 )
-from k8slab.domain.taints import EFFECTS
+from k8slab.domain.cluster.taints import EFFECTS
 from k8slab.errors import UnknownName
 from k8slab.limits import MAX_INT32, MIN_INT32
 

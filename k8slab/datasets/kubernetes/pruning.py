@@ -19,7 +19,7 @@ from k8slab.datasets.kubernetes.key_references import REQUIRED_KEYS, hashed_keys
 from k8slab.datasets.kubernetes.kinds.components import COMPONENT_KINDS, FLAGS_ANNOTATION, autoscaler_flags
 from k8slab.datasets.kubernetes.kinds.merging import APPLIED_FIELDS, LAST_APPLIED, RESTARTED_AT, field_names
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS, canonical, digest
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 
 Rule = Callable[[Any], Any]
 

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
-from k8slab.domain.pod_spec import Adjustment
-from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.domain.running_requests import RUNNING_LABELS, running_label
+from k8slab.domain.cluster.pod_spec import Adjustment
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
+from k8slab.domain.cluster.running_requests import RUNNING_LABELS, running_label
 from k8slab.errors import InputError
 from k8slab.units import amount
 

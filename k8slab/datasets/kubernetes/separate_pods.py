@@ -14,16 +14,16 @@ from k8slab.datasets.kubernetes.columns import Columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of
-from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import NO_CLAIM_OBJECTS, ClaimObjects
 from k8slab.domain.claims.subjects import ClaimingPod
-from k8slab.domain.columns import Codes
-from k8slab.domain.default_spread import default_selector, index_services
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.default_spread import default_selector, index_services
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.units import counted, shortened
 
 _CODE: Final = "separate-objects"

@@ -15,7 +15,7 @@ from typing import IO, Any, Final, NamedTuple, Never
 from k8slab.datasets.kubernetes.fields import is_object
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.api_parsing import reject_field
+from k8slab.domain.cluster.api_parsing import reject_field
 from k8slab.errors import InputError
 from k8slab.files.archives import is_tar, tar_files
 from k8slab.files.chunks import join, peek

@@ -14,9 +14,9 @@ from k8slab.datasets.kubernetes.ownership import TEMPLATE_HASH
 from k8slab.datasets.kubernetes.pods import OWN_SECONDS, PodReader, host_ports, node_of, scheduler_of, tolerations_of
 from k8slab.datasets.kubernetes.pruning import template_identity
 from k8slab.datasets.kubernetes.requests import effective_requests
-from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.selectors import node_terms_mask, selector_mask
-from k8slab.domain.taints import any_untolerated
+from k8slab.domain.cluster.pod_spec import Requirement
+from k8slab.domain.cluster.selectors import node_terms_mask, selector_mask
+from k8slab.domain.cluster.taints import any_untolerated
 
 # A field of a controller's spec that the simulated Kueue sets at admission: a `nodeSelector` for each pod, or [].
 ASSIGNED_NODES: Final = "k8slab.io/assigned-nodes"

@@ -6,7 +6,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.requests import all_containers, container_fields
-from k8slab.domain.resources import EPHEMERAL_STORAGE, MEMORY
+from k8slab.domain.cluster.resources import EPHEMERAL_STORAGE, MEMORY
 
 _MIN_BYTES: Final = 2**20
 _REQUESTS: Final[ResultsByContent[list[str]]] = ResultsByContent()

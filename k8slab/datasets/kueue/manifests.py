@@ -17,8 +17,11 @@ from k8slab.datasets.kubernetes.pods import tolerations_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.requests import integer_amount
 from k8slab.datasets.kueue.configuration import configuration_of, fair_strategies, version_of, wait_for_pods_ready
-from k8slab.domain.api_parsing import parse_selector
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.api_parsing import parse_selector
+from k8slab.domain.cluster.columns import Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, Selector
+from k8slab.domain.cluster.selectors import selects
+from k8slab.domain.cluster.taints import EFFECTS
 from k8slab.domain.kueue.config import (
     FAIR_STRATEGIES,
     ClusterQueue,
@@ -31,9 +34,6 @@ from k8slab.domain.kueue.config import (
     Quota,
     ResourceGroup,
 )
-from k8slab.domain.pod_spec import HOSTNAME, Selector
-from k8slab.domain.selectors import selects
-from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32
 

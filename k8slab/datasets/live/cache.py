@@ -26,11 +26,11 @@ from k8slab.datasets.live.nodes import NodeRows, NodeStanding
 from k8slab.datasets.live.relevance import CACHED_KINDS, GROUP_KINDS, OBJECT_KINDS, OPTIONAL_KINDS, scheduling_inputs
 from k8slab.datasets.live.unreadable import READ_ERRORS, read_each, readable_part
 from k8slab.datasets.workload import Workload
-from k8slab.domain.api_objects import NOTHING, ApiObjects, DisruptionBudget
 from k8slab.domain.arrays import Ints
-from k8slab.domain.object_store import Body, ObjectKey, StoredObject
+from k8slab.domain.cluster.api_objects import NOTHING, ApiObjects, DisruptionBudget
+from k8slab.domain.cluster.resources import GPU, ResourceSchema
 from k8slab.domain.ports import TimePort
-from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.domain.ports.object_store import Body, ObjectKey, StoredObject
 from k8slab.errors import InputError
 from k8slab.state.cluster_state import ClusterState
 

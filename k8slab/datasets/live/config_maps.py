@@ -6,7 +6,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.kinds import components
 from k8slab.domain.node_autoscaling.cluster_autoscaler.flags import Flags
-from k8slab.domain.object_store import AccessDenied, Body, ObjectKey, StoredObject, Unauthenticated
+from k8slab.domain.ports.object_store import AccessDenied, Body, ObjectKey, StoredObject, Unauthenticated
 
 # The names in the descheduler's Helm chart and in its manifests. Its CronJob may have left no Job that tells.
 _USUAL_POLICIES: Final = ("kube-system/descheduler", "kube-system/descheduler-policy-configmap")

@@ -7,8 +7,8 @@ from typing import NamedTuple
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pod_groups import group_reference, with_gang_labels
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
-from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
+from k8slab.domain.ports.object_store import ObjectKey, StoredObject
 from k8slab.errors import InputError
 
 

@@ -9,10 +9,10 @@ from k8slab.datasets.kubernetes.columns import NodeTable, node_table
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.live.unreadable import read_each, readable_part
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns, Taint
-from k8slab.domain.object_store import Body, ObjectKey, StoredObject
-from k8slab.domain.resources import PODS, ResourceSchema
-from k8slab.domain.state_codes import READY
+from k8slab.domain.cluster.columns import NodeColumns, Taint
+from k8slab.domain.cluster.resources import PODS, ResourceSchema
+from k8slab.domain.cluster.state_codes import READY
+from k8slab.domain.ports.object_store import Body, ObjectKey, StoredObject
 from k8slab.state.cluster_state import ClusterState
 
 _LOG: Final = logging.getLogger("k8slab")

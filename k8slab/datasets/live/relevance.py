@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from k8slab.domain.object_store import Body, StoredObject
+from k8slab.domain.ports.object_store import Body, StoredObject
 
 _SELECTING_KINDS: Final = ("Service", "ReplicationController", "ReplicaSet", "StatefulSet")
 # The scheduler allocates no devices, so it needs no slices or device classes.

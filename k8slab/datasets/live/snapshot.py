@@ -10,7 +10,7 @@ from typing import IO, Final
 from k8slab.datasets.kubernetes.kinds.components import FORBIDDEN_CONFIG_MAPS
 from k8slab.datasets.kubernetes.sources import FORBIDDEN_KINDS, SNAPSHOT_FORMAT, SNAPSHOT_VERSION
 from k8slab.datasets.live.config_maps import ConfigMaps
-from k8slab.domain.object_store import AccessDenied, Body, ObjectSourcePort, Unauthenticated, UnknownKind
+from k8slab.domain.ports.object_store import AccessDenied, Body, ObjectSourcePort, Unauthenticated, UnknownKind
 from k8slab.files.output import output_file
 
 _COMPRESSION_LEVEL: Final = 6

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.devices import SHARE_ANNOTATIONS
 from k8slab.datasets.kubernetes.kinds.merging import merged
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 
 FieldPath = tuple[str, ...]
 

@@ -10,7 +10,7 @@ from k8slab.datasets.suites.draws import Draws
 from k8slab.datasets.suites.families import GENERATED
 from k8slab.datasets.suites.suite import Generator, Suite, generated_inputs
 from k8slab.datasets.workload import Workload
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 
 Object = dict[str, Any]
 

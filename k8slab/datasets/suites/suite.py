@@ -11,10 +11,10 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.suites.draws import Draws
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.workload import Workload
-from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.cluster.overcommit import physical_size
+from k8slab.domain.metrics.directions import HIGHER, LOWER
+from k8slab.domain.metrics.study_metrics import SOURCES, SUITE_SOURCES, direction_of
 from k8slab.domain.notices import Notice, collected_warnings
-from k8slab.domain.overcommit import physical_size
-from k8slab.domain.study_metrics import SOURCES, SUITE_SOURCES, direction_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted
 from k8slab.validation import check_seed

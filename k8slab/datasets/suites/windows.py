@@ -24,9 +24,9 @@ from k8slab.datasets.suites.suite import (
 from k8slab.datasets.traces.loading import load_trace
 from k8slab.datasets.traces.resampling import work_seconds
 from k8slab.datasets.traces.trace import Span, Trace
+from k8slab.domain.cluster.resources import CPU, GPU, is_gpu
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, warn_of_input
-from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.errors import InputError
 from k8slab.units import counted, duration_ns, format_duration, joined, shortened
 from k8slab.validation import check_positive, error_context

@@ -11,7 +11,7 @@ lazy import pandas as pd
 from k8slab.datasets.tables.column import first_above_zero, show_cell
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.headings import squash
-from k8slab.domain.job_columns import WORKFLOW_FIELD
+from k8slab.domain.cluster.job_columns import WORKFLOW_FIELD
 from k8slab.units import joined
 
 _WORKFLOW_HEADING: Final = re.compile("(?:workflow|wf|dag|pipeline)(?:run)?(?:name|u?id)?")

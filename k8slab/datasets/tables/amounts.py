@@ -12,10 +12,14 @@ from k8slab.datasets.tables.column_units import format_quantity, percent_amount,
 from k8slab.datasets.tables.headings import LIMIT_COLUMNS, field_of
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.plausible_amounts import (
+    MAX_PLAUSIBLE_NODE_CORES,
+    MAX_PLAUSIBLE_POD_CORES,
+    is_implausible_amount,
+)
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, MAX_PLAUSIBLE_POD_CORES, is_implausible_amount
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, QuantityError
 from k8slab.units import Quantity, amount, format_amount, parse_quantity
 

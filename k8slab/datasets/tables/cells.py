@@ -11,7 +11,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.resources import CPU, is_gpu, unit_of
+from k8slab.domain.cluster.resources import CPU, is_gpu, unit_of
 from k8slab.errors import InputError
 
 NO_VALUE: Final = frozenset({"", "-", "–", "—", "n/a", "na", "none", "<none>", "null"})

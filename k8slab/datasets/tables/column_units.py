@@ -11,7 +11,7 @@ lazy import pandas as pd
 from k8slab.datasets.tables.cells import AmbiguousCell, NumberFormat, units_of
 from k8slab.datasets.tables.column import Cells, Mask, first_above_zero
 from k8slab.datasets.tables.times import TIME_HEADINGS, TIME_UNITS, same_time_unit
-from k8slab.domain.resources import CPU, MEMORY, unit_of
+from k8slab.domain.cluster.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import format_bytes, parse_quantity
 

@@ -18,9 +18,9 @@ from k8slab.datasets.tables.headings import LABEL, Layout, quantity_resource, re
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import table_text
+from k8slab.domain.cluster.plausible_amounts import with_unit
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import with_unit
-from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.csv_reader import Header, read_rows, strip_cells

@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 
 # The trace has no pod limit. No node has the cores for this many pods, so the value never binds.

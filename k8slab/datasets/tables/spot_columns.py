@@ -4,8 +4,8 @@ from typing import Final
 
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.reader import FrameReader
+from k8slab.domain.cluster.resources import CPU, MEMORY, column_of
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY, column_of
 from k8slab.units import counted
 
 SPOT_NODE_COLUMNS: Final = ("node_name", "gpu_model", "gpu_capacity_num", "cpu_num")

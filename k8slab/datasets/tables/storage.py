@@ -22,8 +22,8 @@ from k8slab.datasets.tables.headings import NODES, PODS
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
-from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.api_objects import NOTHING, ApiObjects
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, OutputError
 from k8slab.files.documents import parse_json

@@ -13,9 +13,9 @@ from k8slab.datasets.tables.column import Numbers, shares, without_placeholders
 from k8slab.datasets.tables.column_units import PERCENT, require_unit
 from k8slab.datasets.tables.headings import field_of
 from k8slab.datasets.tables.table import Table
+from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY, column_of
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
-from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
 from k8slab.files.kubectl_text import USAGE_HEADINGS
 
 # The cells of docker stats are "USAGE / LIMIT", or "--" while a container starts.

@@ -17,8 +17,8 @@ from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.usage_amounts import read_amounts, sample_cells
 from k8slab.datasets.tables.usage_logs import MACHINE, OTHER_UNIT, Measure, Role, measure_of
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.domain.notices import READ_AS, Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.kubectl_text import has_top_headings
 from k8slab.units import joined

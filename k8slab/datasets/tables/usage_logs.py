@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from k8slab.datasets.tables.cells import units_of
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
 from k8slab.datasets.tables.headings import PODS, TIME_FIELD, Column, Layout, field_of, resource_column, squash
-from k8slab.domain.resources import CPU, GPU, MEMORY, resource_of
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY, resource_of
 
 # The unit of a measurement that cannot be converted, such as MHz.
 OTHER_UNIT: Final = "other"

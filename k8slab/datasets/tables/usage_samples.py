@@ -20,8 +20,8 @@ from k8slab.datasets.tables.usage_amounts import read_amounts, share_choices, st
 from k8slab.datasets.tables.usage_columns import choose_columns, is_stats_log
 from k8slab.datasets.tables.usage_logs import COUNTER, ELAPSED, USAGE, name_fields
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.domain.notices import READ_AS, Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.text import TextSource
 from k8slab.units import counted

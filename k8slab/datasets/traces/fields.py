@@ -14,8 +14,8 @@ from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.column_units import PERCENT, percent_size, resource_units
 from k8slab.datasets.tables.headings import TIME_UNIT, WORKFLOW_COLUMN, Layout, squash
 from k8slab.datasets.traces.table import TraceTable, as_texts
-from k8slab.domain.job_columns import WORKFLOW, WORKFLOW_FIELD
-from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.domain.cluster.job_columns import WORKFLOW, WORKFLOW_FIELD
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.errors import UnknownName
 
 RESOURCES: Final = (CPU, MEMORY, GPU)

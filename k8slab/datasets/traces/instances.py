@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab import limits
-from k8slab.domain.job_columns import STAGE
+from k8slab.domain.cluster.job_columns import STAGE
 lazy from k8slab.datasets.traces.trace import Trace
 
 
@@ -13,7 +13,7 @@ def with_job_per_instance(trace: Trace) -> Trace:
     """Return a trace with a row TASK/NUMBER for each instance. A task stays the stage for which its children wait."""
     tasks = trace.jobs
     counts = tasks["pods"].to_numpy()
-    if not trace.__k8slab_has_instances__ or (counts == 1).all():
+    if not trace._has_instances or (counts == 1).all():
         return trace
     limits.PODS.check(counts.sum(dtype=np.float64), f"{trace.card.file} (select fewer tasks with Trace.window)")
     task_of_job = np.repeat(np.arange(len(tasks)), counts)

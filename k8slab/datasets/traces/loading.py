@@ -42,7 +42,7 @@ from k8slab.datasets.traces.swf_log import read_swf
 from k8slab.datasets.traces.table import NUMBER, TraceTable
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.traces.wfformat import workflow_table
-from k8slab.domain.job_columns import STAGE, WORKFLOW, WORKFLOW_FIELD
+from k8slab.domain.cluster.job_columns import STAGE, WORKFLOW, WORKFLOW_FIELD
 from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header

@@ -9,8 +9,8 @@ import numpy as np
 lazy import pandas as pd
 
 from k8slab.datasets.dependencies import SEPARATOR, job_names, parents_in, read_dependencies, resolve_stages
-from k8slab.domain.columns import Codes
-from k8slab.domain.job_columns import DEPENDS_ON, STAGE
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.job_columns import DEPENDS_ON, STAGE
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.units import counted

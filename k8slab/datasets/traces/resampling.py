@@ -14,9 +14,9 @@ from k8slab.datasets.traces.card import DERIVED
 from k8slab.datasets.traces.parents import COLUMN as PARENTS
 from k8slab.datasets.traces.pods import ListedPods, pod_groups
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.job_columns import DEPENDS_ON, GANG, JOB, STAGE, WORKFLOW
 from k8slab.domain.instants import DAY_NS, SECOND_NS
-from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB, STAGE, WORKFLOW
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.limits import BLOCKS

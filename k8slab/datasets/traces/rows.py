@@ -16,7 +16,7 @@ from k8slab.datasets.traces.peak import Peak, Runs, recorded_peak
 from k8slab.datasets.traces.pods import REQUESTS
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Names
+from k8slab.domain.cluster.columns import Names
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import counted

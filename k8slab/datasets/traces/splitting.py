@@ -13,9 +13,9 @@ lazy import pandas as pd
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.tables.column import Numbers
 from k8slab.domain.arrays import Ints
-from k8slab.domain.devices import MILLI_PER_GPU, MILLI_PER_UNIT
-from k8slab.domain.overcommit import physical_size
-from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, MILLI_PER_UNIT
+from k8slab.domain.cluster.overcommit import physical_size
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 
 _GPUS_PER_POD: Final = 8
 

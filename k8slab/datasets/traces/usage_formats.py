@@ -18,8 +18,8 @@ from k8slab.datasets.traces.slurm.sacct import sacct_usage
 from k8slab.datasets.traces.swf_log import swf_usage
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header
 from k8slab.files.json_records import holds_records

@@ -11,8 +11,8 @@ from typing import Final
 from k8slab.domain.admission.pods import AdmittedPod, pod_limits, pod_requests
 from k8slab.domain.admission.resource_lists import Amount, ResourceList, add
 from k8slab.domain.admission.scopes import ScopeSelector
+from k8slab.domain.cluster.resources import is_extended
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import is_extended
 
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 # Every container must specify these if a quota tracks them. Other resources are only counted.

@@ -7,8 +7,15 @@ from typing import Final, NamedTuple
 from k8slab.domain.claims.inventory import ClaimInventory
 from k8slab.domain.claims.objects import Allocation, Attribute, Device, DeviceSlice, Share
 from k8slab.domain.claims.subjects import NodeFacts
-from k8slab.domain.columns import Toleration
-from k8slab.domain.pod_spec import DeviceAmounts, DeviceClaimSpec, DeviceRequest, NodeTerm, NodeTerms, Requirement
+from k8slab.domain.cluster.columns import Toleration
+from k8slab.domain.cluster.pod_spec import (
+    DeviceAmounts,
+    DeviceClaimSpec,
+    DeviceRequest,
+    NodeTerm,
+    NodeTerms,
+    Requirement,
+)
 from k8slab.units import parse_quantity
 
 MAX_DEVICES_PER_CLAIM: Final = 32

@@ -7,8 +7,8 @@ from typing import Final
 
 from k8slab.domain.claims.objects import ClaimObjects, Device, DeviceSlice, NodeDriver, StorageCapacity, Volume
 from k8slab.domain.claims.subjects import NodeFacts, label_keys
-from k8slab.domain.columns import Taint
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, NodeTerm, NodeTerms
+from k8slab.domain.cluster.columns import Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, NodeTerm, NodeTerms
 
 INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
 _REGION: Final = "topology.kubernetes.io/region"

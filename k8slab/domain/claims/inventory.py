@@ -7,7 +7,7 @@ from typing import NamedTuple
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.objects import DeviceClaim, Share, Volume, VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod
-from k8slab.domain.pod_spec import POD_NAME, DeviceUse, VolumeUse
+from k8slab.domain.cluster.pod_spec import POD_NAME, DeviceUse, VolumeUse
 
 # A volume that counts toward an attach limit: its driver and its handle.
 VolumeId = tuple[str, str]

@@ -15,7 +15,7 @@ from k8slab.domain.claims.inventory import ClaimInventory, VolumeId
 from k8slab.domain.claims.objects import Allocation, DeviceClaim, VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts
 from k8slab.domain.claims.volumes import binds_with_pod, plan_volumes, provision
-from k8slab.domain.pod_spec import InlineDisk
+from k8slab.domain.cluster.pod_spec import InlineDisk
 
 # Returns a private copy of a cluster's ledger. The caller supplies the evaluator of device selectors.
 LedgerSource = Callable[[DeviceMatcher], "ClaimLedger"]

@@ -4,7 +4,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Final
 
-from k8slab.domain.pod_spec import DeviceAmounts, DeviceClaimSpec, NodeTerms, Selector, StableRepr, VolumeRequest
+from k8slab.domain.cluster.pod_spec import (
+    DeviceAmounts,
+    DeviceClaimSpec,
+    NodeTerms,
+    Selector,
+    StableRepr,
+    VolumeRequest,
+)
 
 Pairs = tuple[tuple[str, str], ...]
 # The key, value and effect of a taint on a device.

@@ -6,9 +6,9 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.pod_spec import POD_NAME, NodeTerm, NodeTerms, PodClaims, PodSpec
-from k8slab.domain.selectors import node_value_matches
+from k8slab.domain.cluster.columns import Codes, NodeColumns, PodColumns
+from k8slab.domain.cluster.pod_spec import POD_NAME, NodeTerm, NodeTerms, PodClaims, PodSpec
+from k8slab.domain.cluster.selectors import node_value_matches
 
 
 class ClaimingPod(NamedTuple):

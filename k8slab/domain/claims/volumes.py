@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 from k8slab.domain.claims.inventory import ClaimInventory
 from k8slab.domain.claims.objects import StorageCapacity, Volume, VolumeClaim
 from k8slab.domain.claims.subjects import NodeFacts
-from k8slab.domain.pod_spec import ZONE, NodeTerm, Requirement, VolumeRequest
-from k8slab.domain.selectors import selects, value_matches
+from k8slab.domain.cluster.pod_spec import ZONE, NodeTerm, Requirement, VolumeRequest
+from k8slab.domain.cluster.selectors import selects, value_matches
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
 NO_STORAGE: Final = "node(s) did not have enough free storage"

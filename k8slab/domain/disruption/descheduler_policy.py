@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from k8slab.domain.pod_spec import Selector
+from k8slab.domain.cluster.pod_spec import Selector
 
 LOW_UTILIZATION: Final = "LowNodeUtilization"
 HIGH_UTILIZATION: Final = "HighNodeUtilization"

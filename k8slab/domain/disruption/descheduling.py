@@ -8,8 +8,8 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from k8slab.domain.columns import Taints, Tolerations
-from k8slab.domain.taints import any_untolerated
+from k8slab.domain.cluster.columns import Taints, Tolerations
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.errors import InputError
 
 Amounts = Sequence[float]

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from numbers import Real
 from typing import Final, NamedTuple
 
-from k8slab.domain.api_parsing import as_instance
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.api_parsing import as_instance
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.health.probes import INITIAL_RESULT, Probe, ProbeKind, ProbeResult
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError

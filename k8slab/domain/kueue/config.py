@@ -5,11 +5,11 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from k8slab.domain.columns import Taints, Tolerations
+from k8slab.domain.cluster.columns import Taints, Tolerations
+from k8slab.domain.cluster.pod_spec import PodSpec, Requirement
+from k8slab.domain.cluster.selectors import node_value_matches
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import PodSpec, Requirement
-from k8slab.domain.selectors import node_value_matches
-from k8slab.domain.taints import any_untolerated
 
 QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 PRIORITY_LABEL: Final = "kueue.x-k8s.io/priority-class"

@@ -17,12 +17,12 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.kueue.config import ClusterQueue, FairStrategy, PreemptionPolicy
 from k8slab.domain.kueue.nodes import Misfit, Placement
 from k8slab.domain.kueue.preemption import Victims, find_victims, remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
 from k8slab.domain.kueue.topology import as_one, groups_to_place, pod_set_groups, why_topology_excludes, with_leaders
-from k8slab.domain.resources import PODS
 
 
 class FitMode(IntEnum):

@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, Names, Taints, Tolerations
-from k8slab.domain.devices import MODEL_LABELS
+from k8slab.domain.cluster.columns import Codes, Names, Taints, Tolerations
+from k8slab.domain.cluster.devices import MODEL_LABELS
+from k8slab.domain.cluster.pod_spec import HOSTNAME, NodeTerm, NodeTerms, Requirement
+from k8slab.domain.cluster.selectors import node_terms_mask, selector_mask
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.domain.kueue.config import Flavor
-from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, NodeTerms, Requirement
-from k8slab.domain.selectors import node_terms_mask, selector_mask
-from k8slab.domain.taints import any_untolerated
 from k8slab.domain.topology.placement import DomainTree, fitting_pods, place
 from k8slab.domain.topology.request import TopologyRequest
 

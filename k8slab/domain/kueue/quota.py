@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig, PreemptionPolicy
 from k8slab.domain.kueue.nodes import NodeUsage, Placement, PodNeeds
-from k8slab.domain.resources import PODS
 from k8slab.domain.topology.request import TopologyRequest
 
 # Amounts by slot.

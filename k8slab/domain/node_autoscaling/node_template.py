@@ -7,10 +7,10 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, Taints, join_arrays
-from k8slab.domain.overcommit import physical_amounts
-from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.columns import Codes, Names, NodeColumns, PlacedPods, Taints, join_arrays
+from k8slab.domain.cluster.overcommit import physical_amounts
+from k8slab.domain.cluster.pod_spec import HOSTNAME
+from k8slab.domain.cluster.resources import ResourceSchema
 
 # The node label whose value is the name of the node's group.
 GROUP_LABEL: Final = "node-group"

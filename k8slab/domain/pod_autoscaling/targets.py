@@ -1,6 +1,6 @@
 """The workloads whose replicas an autoscaler sets."""
 
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
 
 
 def workloads_scaled_by(autoscaler: object) -> tuple[str, ...]:

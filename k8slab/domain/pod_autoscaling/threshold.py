@@ -4,9 +4,9 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.validation import is_number
 
 CHANGES: Final = {ScalingDirection.UP: 1, ScalingDirection.DOWN: -1, ScalingDirection.NONE: 0}

@@ -3,7 +3,7 @@
 from typing import Any, Protocol
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes32
+from k8slab.domain.cluster.columns import Codes32
 
 
 class ControllerPort(Protocol):
@@ -79,7 +79,7 @@ class EventSinkPort(Protocol):
         Parameters
         ----------
         table : str
-            A table of `k8slab.domain.run_tables`.
+            A table of `k8slab.domain.metrics.run_tables`.
         **columns : scalar or array
             A value for every column of the table. Arrays must have the same length.
         """

@@ -4,11 +4,11 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, Protocol
 
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.models import ConsensusRole
 from k8slab.domain.ports.clocks import TimePort
 from k8slab.domain.ports.repositories import NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.ports.services import ConsensusPort
-from k8slab.domain.row_map import RowMap
 
 # The kind of the objects whose names are the extended resources of a stored cluster.
 RESOURCE_KIND: Final = "Resource"

@@ -3,8 +3,8 @@
 import math
 from typing import Final
 
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.job_columns import PREFERRED_TOPOLOGY, SLICE_SIZE, SLICE_TOPOLOGY, TOPOLOGY_KEY, topology_key
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.job_columns import PREFERRED_TOPOLOGY, SLICE_SIZE, SLICE_TOPOLOGY, TOPOLOGY_KEY, topology_key
 from k8slab.domain.topology.request import Slice, TopologyRequest
 from k8slab.errors import InputError
 

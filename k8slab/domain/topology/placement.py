@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.topology.request import TopologyRequest
 from k8slab.units import counted
 

@@ -7,12 +7,12 @@ import numpy as np
 
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, SLICE_LABEL, SPEC_LABEL
-from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, SLICE_LABEL, SPEC_LABEL
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.pod_spec import PodSpec
+from k8slab.domain.cluster.resources import GPU, PODS
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.resources import GPU, PODS
 from k8slab.errors import InputError
 from k8slab.experiments.scheduling.orders import is_per_node
 from k8slab.units import counted, format_amount

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 lazy import cloudpickle
 
-from k8slab.analysis.cautions import kinds_of
+from k8slab.analysis.reports.cautions import kinds_of
 from k8slab.errors import InputWarning
 
 

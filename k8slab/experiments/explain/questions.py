@@ -13,7 +13,7 @@ from k8slab.validation import is_integer
 lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 lazy from k8slab.analysis.explain.reporter import WaitTables
 lazy from k8slab.analysis.explain.waits import causes_frame, find_longest
-lazy from k8slab.analysis.prose_table import ProseTable
+lazy from k8slab.analysis.reports.prose_table import ProseTable
 lazy from k8slab.experiments.explain.clusters import PastCluster, cluster_at
 lazy from k8slab.experiments.explain.result import RunExplanation
 lazy from k8slab.experiments.explain.subjects import explain

@@ -7,7 +7,7 @@ import pandas as pd
 
 from k8slab.analysis.fgd.reproduction import CURVE_LABELS, NAMES, ORDER, figures, policy_positions
 from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
-from k8slab.analysis.page import Cell, Section, embed_plot, inputs_section, report_page, section
+from k8slab.analysis.reports.page import Cell, Section, embed_plot, inputs_section, report_page, section
 from k8slab.units import counted
 lazy from k8slab.experiments.fgd.reproduction import Reproduction
 

@@ -11,9 +11,9 @@ import numpy.typing as npt
 from k8slab.datasets import Cluster, Workload, openb
 from k8slab.datasets.openb import GPU_MODEL, GPU_SPEC
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MAX_DEVICES
-from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import MAX_DEVICES
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.go_random import GoRandom
 from k8slab.kernels.scheduling.gpu import WHOLE, GpuNodes, PodShapes, TypicalPods, idle_nodes

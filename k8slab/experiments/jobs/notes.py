@@ -15,8 +15,8 @@ from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.trials.amounts import level
 from k8slab.analysis.trials.findings import Finding
-from k8slab.domain.directions import HIGHER, LOWER
-from k8slab.domain.run_metrics import STRANDED, WORKFLOW_JCT
+from k8slab.domain.metrics.directions import HIGHER, LOWER
+from k8slab.domain.metrics.run_metrics import STRANDED, WORKFLOW_JCT
 from k8slab.experiments.jobs.doubts import Doubt
 from k8slab.experiments.jobs.ranking import OrderDoubt, Rank, format_ratio
 from k8slab.units import counted, joined

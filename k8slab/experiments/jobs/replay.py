@@ -11,8 +11,8 @@ from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue, as_queues
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.datasets.traces.loading import warn_without_run_times
-from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
 from k8slab.experiments.execution.executor import check_workers

@@ -7,9 +7,9 @@ import numpy as np
 
 from k8slab.datasets import Cluster, Trace, Workload
 from k8slab.datasets.traces.card import RESHAPED
+from k8slab.domain.cluster.overcommit import physical_size
+from k8slab.domain.cluster.resources import CPU, ResourceSchema
 from k8slab.domain.notices import emit_warnings
-from k8slab.domain.overcommit import physical_size
-from k8slab.domain.resources import CPU, ResourceSchema
 from k8slab.errors import InputError
 lazy from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 

@@ -16,7 +16,7 @@ from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.jobs.shown_waits import completion_metric, leading_times, waits_again
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods.paragraphs import seeds_text
-from k8slab.analysis.page import embed_plot, folded, section
+from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.runtime.input_summary import InputRow, completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
@@ -24,7 +24,7 @@ from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
 from k8slab.analysis.trials.question import question_of, study_of
 from k8slab.analysis.trials.trials import stacked
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.run_metrics import WORKFLOW_JCT
+from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
 from k8slab.experiments.jobs.ranking import format_ratio
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, page

@@ -12,12 +12,12 @@ from k8slab import limits
 from k8slab.datasets import Cluster, Trace, Workload
 from k8slab.datasets.kubernetes import Source
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import INDEX_LABEL, SPEC_LABEL, milli_units
-from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import INDEX_LABEL, SPEC_LABEL, milli_units
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
+from k8slab.domain.metrics.variant_names import names_variants
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.domain.variant_names import names_variants
 from k8slab.errors import InputError
 from k8slab.simulation.kueue.building import quota_resources
 from k8slab.simulation.kueue.settings import Kueue, as_kueue

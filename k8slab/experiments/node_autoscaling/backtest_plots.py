@@ -9,14 +9,14 @@ lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
 from k8slab.analysis import style
-from k8slab.analysis.overlays import shares_axes
-from k8slab.analysis.page import embed_plot, section
-from k8slab.analysis.plot_names import lines_needed, wrap_name
-from k8slab.analysis.plot_namespace import bind
+from k8slab.analysis.plotting.overlays import shares_axes
+from k8slab.analysis.plotting.plot_names import lines_needed, wrap_name
+from k8slab.analysis.plotting.plot_namespace import bind
+from k8slab.analysis.reports.page import embed_plot, section
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.analysis.trials.text import omission_marks
-from k8slab.domain.directions import ZERO
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.directions import ZERO
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, means_section, page

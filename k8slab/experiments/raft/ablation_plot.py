@@ -5,7 +5,7 @@ from typing import Final
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.overlays import shares_axes
+from k8slab.analysis.plotting.overlays import shares_axes
 lazy from k8slab.experiments.raft.ablation import Ablation
 
 _LEVEL_LABELS: Final = {

@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from k8slab.analysis.page import embed_plot, section
 from k8slab.analysis.raft.report import HEIGHT, LAB, TIMES, lab_page, setup_fields, variant_sentence
+from k8slab.analysis.reports.page import embed_plot, section
 from k8slab.units import counted
 lazy from k8slab.experiments.raft.ablation import Ablation
 lazy from k8slab.experiments.raft.soak import Soak

@@ -9,18 +9,18 @@ from typing import Any, Final
 from k8slab._user_code.redaction import is_shown_attribute, redacted, redacted_value
 from k8slab._user_code.run_code import has_same_code, is_state
 from k8slab._user_code.user_values import is_users
-from k8slab.analysis.latex import TextTable
+from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.datasets.cluster import Cluster, without_overcommit
-from k8slab.domain.overcommit import RATIO_NAMES, highest_ratios, ratio_columns
+from k8slab.domain.cluster.overcommit import RATIO_NAMES, highest_ratios, ratio_columns
 from k8slab.experiments.methods import changes_text
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.setting_text import object_rows, value_text, without_internal_labels
 from k8slab.units import counted, format_duration
-lazy from k8slab.analysis.page import section
+lazy from k8slab.analysis.reports.page import section
 lazy from k8slab.experiments.explain.result import RunExplanation
 lazy from k8slab.experiments.result_report import differences_sections, page
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual

@@ -8,7 +8,7 @@ import pandas as pd
 
 from k8slab._collector import infrequent_gc
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
-from k8slab.analysis.page import embed_plot, folded, report_page, section, versions_text
+from k8slab.analysis.reports.page import embed_plot, folded, report_page, section, versions_text
 from k8slab.analysis.runtime.headline import bad_outcomes
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label

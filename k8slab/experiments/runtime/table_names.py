@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.metrics.run_tables import TABLES
 
 DERIVED_FRAMES: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
                   "node_groups", "node_intervals", "descheduled", "rollouts", "pod_intervals",

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.traces.card import changes_in
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import InputError
 from k8slab.files.inputs import forget_input

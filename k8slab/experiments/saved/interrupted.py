@@ -4,7 +4,7 @@ from contextlib import suppress
 from typing import Any
 
 from k8slab._interrupts import OutOfTime, end_of_wrap_up_s, time_limit
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.saved.folder import TABLES_KIND, ResultWriter
 from k8slab.files.output import OutputFolder

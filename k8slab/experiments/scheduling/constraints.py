@@ -7,11 +7,11 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taint
-from k8slab.domain.devices import SPEC_LABEL, milli_units
-from k8slab.domain.pod_spec import HostPort, PodTerm, Requirement, Selector, SpreadConstraint
-from k8slab.domain.resources import PODS
-from k8slab.domain.selectors import selects
+from k8slab.domain.cluster.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taint
+from k8slab.domain.cluster.devices import SPEC_LABEL, milli_units
+from k8slab.domain.cluster.pod_spec import HostPort, PodTerm, Requirement, Selector, SpreadConstraint
+from k8slab.domain.cluster.resources import PODS
+from k8slab.domain.cluster.selectors import selects
 from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.gpu_shapes import accepted_models
 from k8slab.policies.plugins import (

@@ -7,8 +7,8 @@ import numpy as np
 
 from k8slab.application.jobs.table import job_numbers, min_counts
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.job_columns import GANG, TOPOLOGY_KEY
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.job_columns import GANG, TOPOLOGY_KEY
 from k8slab.errors import InputError
 from k8slab.policies.batch import batch_of
 from k8slab.policies.engine.gangs import Gangs

@@ -13,17 +13,17 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import (
+from k8slab.domain.cluster.columns import (
     Codes,
     NodeColumns,
     PlacedPods,
     PodColumns,
     Toleration,
 )
-from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SPEC_LABEL, DeviceAllocations, milli_units
-from k8slab.domain.pod_spec import PodSpec, PodTerm, SpreadConstraint
-from k8slab.domain.resources import PODS
-from k8slab.domain.selectors import selector_mask
+from k8slab.domain.cluster.devices import GPU_MEMORY, MILLI_PER_GPU, SPEC_LABEL, DeviceAllocations, milli_units
+from k8slab.domain.cluster.pod_spec import PodSpec, PodTerm, SpreadConstraint
+from k8slab.domain.cluster.resources import PODS
+from k8slab.domain.cluster.selectors import selector_mask
 from k8slab.experiments.scheduling.constraints import BUILTIN_FILTERS, Constraint, PodConstraints, Relaxation
 from k8slab.policies.current_pods import concat_pods
 from k8slab.policies.filtering import FilterResult

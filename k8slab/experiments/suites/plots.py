@@ -6,7 +6,7 @@ import numpy as np
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.overlays import shares_axes
+from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.trials.question import study_of
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted

@@ -8,7 +8,7 @@ import numpy as np
 
 from k8slab.datasets.suites.loads import SCORE, LoadInput, LoadSuite, ServiceLoad
 from k8slab.datasets.suites.suite import ALL, REPORT, TUNE, Suite
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.suites.scaling import MAX_REPLICAS
 from k8slab.simulation.distributions import Duration

@@ -7,8 +7,8 @@ from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queu
 from k8slab.datasets.suites.catalog import SuiteLike, find_suite
 from k8slab.datasets.suites.suite import Suite
 from k8slab.datasets.traces.trace import Trace
-from k8slab.domain.directions import HIGHER, LOWER
-from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.cluster.job_columns import DUE_IN_S
+from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
 from k8slab.experiments.released_inputs import release_of

@@ -4,7 +4,7 @@ from functools import partial
 from typing import Any
 
 from k8slab.analysis.methods.paragraphs import seeds_text
-from k8slab.analysis.page import Section, embed_plot, section
+from k8slab.analysis.reports.page import Section, embed_plot, section
 from k8slab.experiments.result_report import page
 from k8slab.experiments.suites import text
 from k8slab.experiments.suites.scaling_plots import SuiteBacktestPlots

@@ -6,7 +6,7 @@ from typing import Any
 lazy import pandas as pd
 
 from k8slab.analysis.trials.question import Question
-from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 lazy from k8slab.analysis.trials.trials import Trials
 

@@ -3,7 +3,7 @@
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.overlays import shares_axes
+from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.suites.plots import SuitePlots

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
+from k8slab.analysis.reports.latex import TextTable
 from k8slab.experiments.suites import text
 from k8slab.units import joined
 lazy from k8slab.experiments.suites.scaling_result import SuiteBacktest
@@ -36,7 +36,7 @@ def answer(result: SuiteBacktest) -> str:
         f"{own.unserved_percent:.2f} % of the load unserved.",
         f"It wins {own.wins}, ties {own.ties} and loses {own.losses} against the best other autoscaler on each input.",
         text.trade_off(result),
-        *(notice.message for notice in result.__k8slab_cautions__ if notice.message != doubt),
+        *(notice.message for notice in result._cautions if notice.message != doubt),
         result.manifest()["scaling"]["agreement"],
     )
 

@@ -6,15 +6,15 @@ from typing import Any, Final
 
 lazy import pandas as pd
 
-from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import data_sentences, paragraph, seeds_text, software
+from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.trials.guardrails import guardrail_sentence, with_guardrails
 from k8slab.analysis.trials.pairing import Favored, Pairing
 from k8slab.analysis.trials.question import question_of
 from k8slab.application.jobs.papers import paper_sentences
-from k8slab.domain.directions import HIGHER, LOWER
-from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
+from k8slab.domain.metrics.directions import HIGHER, LOWER
+from k8slab.domain.metrics.study_metrics import SUITE_SOURCES, direction_of
 from k8slab.experiments.suites.aggregates import differ_in_scale
 from k8slab.units import comment, counted, joined
 lazy from k8slab.experiments.suites.result import SuiteComparison
@@ -117,7 +117,7 @@ def answer(result: SuiteComparison) -> str:
     others = [row for row in rows if row.policy != name]
     rival = "the best other policy on each" if len(others) > 1 else others[0].policy
     heading = result.heading(result.metric)
-    cautions = list(map(str, result.__k8slab_cautions__))
+    cautions = list(map(str, result._cautions))
     wins = (
         f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
         f"{name} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}."
@@ -144,7 +144,7 @@ def leaders(result: SuiteComparison) -> list[Favored]:
 
 def trade_off(result: SuiteComparison) -> str:
     """Say what the `leaders` gave up, unless the answer to a question has done so."""
-    is_starving = any(notice.code == "starvation" for notice in result.__k8slab_cautions__)
+    is_starving = any(notice.code == "starvation" for notice in result._cautions)
     said = ["wait_max", "jct_max"] if is_starving else []
     text = "" if question_of(result) else guardrail_sentence(leaders(result), [result.metric], omitted=said)
     return text.replace(":", " per run:", 1)

@@ -11,7 +11,7 @@ import numpy as np
 import k8slab
 from k8slab._user_code import fingerprint
 from k8slab.datasets import Cluster, Workload
-from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX
+from k8slab.domain.cluster.pod_spec import FEATURE_LABEL_PREFIX
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.saved.ownership import checksum
 
@@ -27,7 +27,7 @@ class Fingerprinter(fingerprint.Fingerprinter):
         # Each `content_hash` omits a few parts that a run can read.
         if isinstance(value, Workload):
             self.sources.add(value.source)
-            omitted = value.manifest_limits, value.__k8slab_origin__, value.__k8slab_files__
+            omitted = value.manifest_limits, value.__k8slab_origin__, value._workflow_files
             return [value.content_hash(), self.digest(omitted)]
         if isinstance(value, Cluster):
             self.sources.add(value.source)

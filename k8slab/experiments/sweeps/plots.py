@@ -13,14 +13,14 @@ from matplotlib.ticker import NullLocator
 
 from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
-from k8slab.analysis.overlays import shares_axes
-from k8slab.analysis.plot_names import wrap_name
+from k8slab.analysis.plotting.overlays import shares_axes
+from k8slab.analysis.plotting.plot_names import wrap_name
 from k8slab.analysis.trials.figure_layout import spread_values
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.question import question_of, study_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
+from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted

@@ -7,11 +7,11 @@ import pandas as pd
 
 from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
-from k8slab.analysis.page import embed_plot, folded, section
+from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.labels import label_text
 from k8slab.analysis.trials.question import question_of, study_of
-from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
+from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.units import counted, joined

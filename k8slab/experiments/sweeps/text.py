@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Final
 
-from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import (
     data_sentences,
@@ -13,6 +12,7 @@ from k8slab.analysis.methods.paragraphs import (
     software,
     statistics_sentences,
 )
+from k8slab.analysis.reports.cautions import with_cautions
 from k8slab.analysis.trials.curves import has_scale, trend_method
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.question import question_of, study_of
@@ -31,7 +31,7 @@ def sweep_notes(sweep: Sweep, metrics: Sequence[str]) -> list[str]:
         _still_recovering(sweep, metrics),
         sweep.failure_summary(),
         _unfinished(sweep),
-        *sweep.__k8slab_answer_cautions__[:_MAX_CAUTIONS],
+        *sweep._answer_cautions[:_MAX_CAUTIONS],
     ]
 
 
@@ -90,7 +90,7 @@ def methods(sweep: Sweep) -> str:
         checksum_sentence({"code and inputs": sweep.fingerprint, "seeds": sweep.seeds}),
         data_sentences(sweep.sources),
     )
-    return with_cautions(text, sweep.__k8slab_cautions__)
+    return with_cautions(text, sweep._cautions)
 
 
 def values_text(labels: tuple[Label, ...]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, Self
 
-from k8slab.domain.object_store import (
+from k8slab.domain.ports.object_store import (
     AccessDenied,
     Bind,
     Body,

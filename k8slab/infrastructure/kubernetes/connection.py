@@ -16,7 +16,7 @@ lazy from urllib3 import Timeout
 lazy from urllib3.exceptions import HTTPError, ProxyError, ReadTimeoutError
 
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import (
+from k8slab.domain.ports.object_store import (
     AccessDenied,
     Body,
     StoreError,

@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from k8slab.domain.object_store import ObjectKey, UnknownKind
+from k8slab.domain.ports.object_store import ObjectKey, UnknownKind
 
 
 class Resource(NamedTuple):

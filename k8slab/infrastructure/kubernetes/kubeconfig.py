@@ -14,7 +14,7 @@ lazy from kubernetes import client, config
 lazy from kubernetes.client import Configuration
 lazy from kubernetes.config.kube_config import ConfigNode, KubeConfigLoader
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.inputs import record_input

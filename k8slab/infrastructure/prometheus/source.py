@@ -19,7 +19,7 @@ import numpy as np
 lazy import pandas as pd
 
 from k8slab.domain.instants import MILLISECOND_NS
-from k8slab.domain.object_store import AccessDenied, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError, QuantityError
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.clocks import WallClock

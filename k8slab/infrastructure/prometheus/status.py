@@ -5,10 +5,10 @@ from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.ports.observers import OrchestratorObserver
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.state import ClusterState
 from k8slab.units import mib_to_bytes
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.errors import UnknownName
 from k8slab.units import joined
 

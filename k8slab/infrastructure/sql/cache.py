@@ -22,8 +22,11 @@ from operator import itemgetter
 from typing import Any, Final
 
 from k8slab._collector import gc_paused
+from k8slab.domain.cluster.resources import ResourceSchema
+from k8slab.domain.cluster.row_map import RowMap
 from k8slab.domain.models import ConsensusRole
-from k8slab.domain.object_store import (
+from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.object_store import (
     Create,
     Delete,
     NewerSchema,
@@ -34,11 +37,8 @@ from k8slab.domain.object_store import (
     VersionConflict,
     Write,
 )
-from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import RESOURCE_KIND, ElectionPort, StoragePort, StoredPartPort
 from k8slab.domain.raft.errors import NotLeader
-from k8slab.domain.resources import ResourceSchema
-from k8slab.domain.row_map import RowMap
 from k8slab.errors import AdmissionRefused, StateConflict, UnknownName
 from k8slab.infrastructure.sql.cached_state import CachedState
 from k8slab.infrastructure.sql.documents import Loaded, PodSummary, StoredNode, decode_all, encode

@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.resources import ResourceSchema
+from k8slab.domain.cluster.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.domain.ports import TimePort
-from k8slab.domain.resources import ResourceSchema
-from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.state import ClusterState
 
 

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 import msgspec
 import numpy as np
 
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.models import Node, Pod, PodPhase
-from k8slab.domain.object_store import Body, StoreError
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports.object_store import Body, StoreError
 from k8slab.errors import InputError
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 import sqlalchemy as sa
 lazy import psycopg
 
-from k8slab.domain.object_store import StoreError
+from k8slab.domain.ports.object_store import StoreError
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.infrastructure.urls import ServerUrl

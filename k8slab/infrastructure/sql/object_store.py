@@ -14,7 +14,7 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql, sqlite
 
-from k8slab.domain.object_store import (
+from k8slab.domain.ports.object_store import (
     Bind,
     Create,
     Delete,

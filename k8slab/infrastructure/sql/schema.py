@@ -8,7 +8,7 @@ import sqlalchemy as sa
 lazy from alembic import command
 lazy from alembic.config import Config
 
-from k8slab.domain.object_store import NewerSchema
+from k8slab.domain.ports.object_store import NewerSchema
 from k8slab.infrastructure.sql.session import Session
 
 # The latest revision in migrations/versions. With this constant, opening a current database does not import Alembic.

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import sqlalchemy as sa
 
-from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.infrastructure.urls import ServerUrl
 
 # Prefixes of the SQLSTATEs of outages: connection exceptions, a server that is stopping or starting, too many clients,

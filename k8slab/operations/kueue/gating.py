@@ -23,7 +23,7 @@ from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES, template_pod
 from k8slab.datasets.kueue.configuration import configuration_of
 from k8slab.datasets.kueue.manifests import selects_namespace
 from k8slab.datasets.kueue.topology import TOPOLOGY_ANNOTATIONS
-from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.cluster.api_parsing import parse_selector
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL
 from k8slab.operations.kueue.workloads import owners_of
 

@@ -9,13 +9,13 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import PodReader, priority
 from k8slab.datasets.kubernetes.requests import integer_amount
 from k8slab.datasets.kueue.topology import Requested, workload_request
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.flavors import may_ever_fit
 from k8slab.domain.kueue.nodes import PodNeeds
 from k8slab.domain.kueue.quota import PodSet, Workload
 from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.kueue.topology import why_invalid
-from k8slab.domain.resources import PODS
 from k8slab.limits import MAX_INT32
 from k8slab.operations.kueue.dump_nodes import held_nodes, read_nodes
 from k8slab.operations.kueue.workloads import (

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
 from k8slab.domain.notices import Notice
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan

@@ -21,9 +21,9 @@ from k8slab.datasets.kubernetes.pods import PodReader, owner_of
 from k8slab.datasets.kubernetes.replicas import desired_job_pods
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import PODS
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.model import read_problem
 from k8slab.operations.plans.same_platform import with_same_platform

@@ -7,8 +7,8 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import ZONE
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.model import Problem

@@ -14,8 +14,8 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Taint
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.cluster.columns import Taint
+from k8slab.domain.cluster.job_columns import GANG
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import Allow

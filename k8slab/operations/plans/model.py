@@ -21,9 +21,9 @@ from scipy import sparse
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.pod_spec import HOSTNAME
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.kernels.plans.packing import AT_MOST, NEAR, SKEW, Model, Packing, move_all
 from k8slab.operations.plans.same_platform import platform_classes
 from k8slab.policies import Policy

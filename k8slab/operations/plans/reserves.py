@@ -8,9 +8,9 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.operations.plans.commands.simulated_cluster import Harm
 from k8slab.operations.plans.cron_jobs import CronJobs

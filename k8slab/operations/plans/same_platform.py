@@ -10,9 +10,9 @@ from typing import ClassVar, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.spot import SPOT_LABELS
+from k8slab.domain.cluster.columns import Codes, NodeColumns, PodColumns
+from k8slab.domain.cluster.pod_spec import PodSpec
+from k8slab.domain.cluster.spot import SPOT_LABELS
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.what_if.checks.platforms import Origins
 from k8slab.operations.what_if.outcomes import Pod

@@ -6,7 +6,7 @@ from functools import cache
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.policies import Policy
 from k8slab.policies.current_pods import with_current_pods
 from k8slab.policies.filtering import passing_nodes

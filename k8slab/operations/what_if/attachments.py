@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.inventory import ClaimInventory
 from k8slab.domain.claims.subjects import ClaimingPod, claiming_pods, has_claims
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.policies.claims.cel import selects_device
 from k8slab.simulation.runtime.world import World
 

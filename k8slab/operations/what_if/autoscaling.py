@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.steady_state import SteadyState

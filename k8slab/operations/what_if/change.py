@@ -10,9 +10,9 @@ from typing import Any
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
-from k8slab.domain.manifest_taints import taints_as_text
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.taints import EFFECTS
+from k8slab.domain.cluster.manifest_taints import taints_as_text
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
 from k8slab.limits import NODES

@@ -7,12 +7,12 @@ from typing import Final, NamedTuple
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.datasets.cluster import Cluster
-from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.objects import ClaimObjects, Volume, VolumeClaim
-from k8slab.domain.columns import Names
-from k8slab.domain.pod_spec import Image, NodeTerm, PodSpec, PodTerm, Requirement
-from k8slab.domain.selectors import SelectorIndex
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.columns import Names
+from k8slab.domain.cluster.pod_spec import Image, NodeTerm, PodSpec, PodTerm, Requirement
+from k8slab.domain.cluster.selectors import SelectorIndex
 from k8slab.operations.what_if.replacements import prepare_for_replacements
 from k8slab.operations.what_if.steady_state import Start
 from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject

@@ -85,9 +85,9 @@ class LossAnswer(Answer):
         return " ".join([*sentences, *self._describe_unready_nodes()])
 
     @property
-    def __k8slab_notes__(self) -> list[str]:
+    def _answer_notes(self) -> list[str]:
         hint = [f"For remedies, ask about the loss of one {self.unit}."] if len(self.built_findings) else []
-        return [*super().__k8slab_notes__, *hint]
+        return [*super()._answer_notes, *hint]
 
     @property
     def text(self) -> str:

@@ -9,8 +9,8 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import TRANSIENT_TAINTS

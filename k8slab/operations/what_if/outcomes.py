@@ -15,12 +15,12 @@ from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pod_index import held_by_finalizers
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.pod_spec import PodSpec
+from k8slab.domain.cluster.state_codes import CORDONED, UNKNOWN
 from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.state_codes import CORDONED, UNKNOWN
 from k8slab.operations.what_if.reasons import Cause, Reason, released_reason
 from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
 from k8slab.operations.what_if.untouched import untouched_rows

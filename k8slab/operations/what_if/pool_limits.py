@@ -7,9 +7,9 @@ from fractions import Fraction
 from k8slab.application.node_autoscaling.karpenter.pools import NODE_LIMIT
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.pod_spec import PLAIN
-from k8slab.domain.taints import any_untolerated
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.pod_spec import PLAIN
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.operations.what_if.reasons import Reason
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import selects_node

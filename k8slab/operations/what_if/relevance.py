@@ -10,9 +10,9 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.cluster.api_parsing import parse_selector
+from k8slab.domain.cluster.selectors import selects
 from k8slab.domain.notices import Notice
-from k8slab.domain.selectors import selects
 from k8slab.simulation.adoption.inputs import Adoption
 
 # A report names an object in a namespace as NAMESPACE/NAME.

@@ -5,8 +5,8 @@ from typing import Final
 import numpy as np
 
 from k8slab.datasets import Workload
-from k8slab.domain.columns import Codes, PodColumns
-from k8slab.domain.pod_spec import PLAIN
+from k8slab.domain.cluster.columns import Codes, PodColumns
+from k8slab.domain.cluster.pod_spec import PLAIN
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.incremental.scan_cache import SHORT_RUN
 from k8slab.policies.incremental.service import PlacementService

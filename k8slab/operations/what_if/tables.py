@@ -8,11 +8,11 @@ import numpy as np
 import pandas as pd
 
 from k8slab.application.workloads.rollouts import COMPLETE
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.state_codes import READY
 from k8slab.domain.models import NODE_STATES
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.state_codes import READY
 from k8slab.operations.what_if.findings.readiness import Readiness
 from k8slab.operations.what_if.findings.simulated_change import Harm
 from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import to_read
+from k8slab.domain.cluster.columns import to_read
 from k8slab.errors import InputError
 from k8slab.kernels.bin_packing.words import to_words
 from k8slab.kernels.groups import group_rows

@@ -12,9 +12,9 @@ from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import Volume, VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod
 from k8slab.domain.claims.volumes import binds_with_pod
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.selectors import node_terms_mask, selector_mask
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import Requirement
+from k8slab.domain.cluster.selectors import node_terms_mask, selector_mask
 from k8slab.policies.claims.view import SnapshotClaims
 from k8slab.policies.plugins.base import Decision, Narrowing, Rejection, RejectionKind
 from k8slab.policies.snapshot import SchedulingSnapshot

@@ -7,7 +7,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.domain.claims.subjects import ClaimingPod
-from k8slab.domain.pod_spec import DeviceClaimSpec
+from k8slab.domain.cluster.pod_spec import DeviceClaimSpec
 from k8slab.policies.plugins.base import Decision, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 

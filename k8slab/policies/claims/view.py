@@ -13,8 +13,8 @@ from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts, claiming_pods
 from k8slab.domain.claims.volumes import VolumePlan, plan_volumes, still_holds
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.pod_spec import DeviceClaimSpec
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.pod_spec import DeviceClaimSpec
 from k8slab.policies.claims.cel import selects_device
 
 _UNLIMITED: Final = 2**63 - 1

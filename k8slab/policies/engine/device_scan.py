@@ -11,9 +11,9 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, SLICING_LABEL, milli_units
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, SLICING_LABEL, milli_units
+from k8slab.domain.cluster.resources import CPU
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.engine.scan import Scan

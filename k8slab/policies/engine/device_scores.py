@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.devices import MILLI_PER_GPU, default_allocation
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, default_allocation
 from k8slab.kernels.scheduling import gpu
 from k8slab.kernels.scheduling.gpu_rescoring import add_scores
 from k8slab.policies.devices import DeviceTable, count_seen

@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.kernels._numba.tiers import require_kernels
 from k8slab.policies.engine.stepwise import PlacementRun, feasibility_classes
 from k8slab.policies.node_plugins.plugin import NodePlugin

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY, PODS
 from k8slab.policies import plugins
 from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.engine.stepwise import PlacementRun

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, cast
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.kernels.scheduling.array_calls import ANSWERED, CALL, CHECK_TOTAL, ENTRIES, REQUEST, ArrayCalls
 from k8slab.policies import uncached_cost
 from k8slab.policies.draws import Draws

@@ -18,7 +18,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.claim_masks import ClaimMasks
 from k8slab.policies.engine.compiled import (

@@ -14,7 +14,7 @@ import numpy as np
 from k8slab import kernels
 from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.subjects import has_claims
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels._numba.tiers import is_worth_calling
 from k8slab.kernels.runtime.fast_forward_columns import BOUND, NO_JOINS, FastForwardInput, FastForwardResult

@@ -3,7 +3,7 @@
 import numpy as np
 
 from k8slab.domain.arrays import NO_ROWS, Ints, Mask
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.cluster.columns import PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.incremental.node_classes import (
     depends_on_other_pods,

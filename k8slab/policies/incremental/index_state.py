@@ -9,8 +9,8 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import request_limits
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.dispatch import is_node_local

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NEVER, NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,

@@ -12,11 +12,11 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, SPEC_LABEL, device_requests
-from k8slab.domain.pod_spec import PodSpec, Selector
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, SPEC_LABEL, device_requests
+from k8slab.domain.cluster.pod_spec import PodSpec, Selector
+from k8slab.domain.cluster.selectors import selector_mask
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.selectors import selector_mask
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision, NodeAffinity, NodeName, NodeUnschedulable, TaintToleration

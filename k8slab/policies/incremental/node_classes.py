@@ -7,8 +7,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns, label_codes
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns, label_codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes, is_idle, is_static
 from k8slab.policies.plugins.base import Decision, call_optional

@@ -19,10 +19,10 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import tracked_devices
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import tracked_devices
+from k8slab.domain.cluster.state_codes import NODE_ADDED_EVENT, NODE_REMOVED_EVENT
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.state_codes import NODE_ADDED_EVENT, NODE_REMOVED_EVENT
 from k8slab.policies.engine.compiled import EncodedProblem, active_scores, tie_break_args, unsupported_field
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.dispatch import cannot_scan

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.policies.engine.dispatch import place
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.results import Decisions

@@ -8,9 +8,9 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.cluster.pod_spec import WORKLOAD
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.pod_spec import WORKLOAD
 from k8slab.errors import PluginError
 from k8slab.policies.label_use import LabelUse
 from k8slab.policies.snapshot import SchedulingSnapshot

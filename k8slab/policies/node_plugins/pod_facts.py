@@ -6,11 +6,11 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.cluster.columns import Codes, PodColumns
+from k8slab.domain.cluster.pod_facts import NO_WORKFLOWS
+from k8slab.domain.cluster.pod_spec import WORKLOAD
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.pod_facts import NO_WORKFLOWS
-from k8slab.domain.pod_spec import WORKLOAD
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies.node_plugins.lifetimes import expected_s
 from k8slab.policies.selection.classes import number_distinct_rows
 

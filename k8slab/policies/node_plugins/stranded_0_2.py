@@ -11,7 +11,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Mask
-from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES
+from k8slab.domain.cluster.devices import GPU_MEMORY, MAX_DEVICES
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.policies.node_plugins.plugin import node_score
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.devices import GPU_MEMORY, milli_units
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.devices import GPU_MEMORY, milli_units
 from k8slab.errors import InputError
 from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model

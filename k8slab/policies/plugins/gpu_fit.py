@@ -7,8 +7,8 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import Codes, Codes32, NodeColumns, PodColumns
-from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, device_requests, has_device_resources
+from k8slab.domain.cluster.columns import Codes, Codes32, NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import MODEL_LABELS, SPEC_LABEL, device_requests, has_device_resources
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.snapshot import SchedulingSnapshot

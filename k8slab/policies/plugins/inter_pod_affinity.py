@@ -7,10 +7,10 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.pod_spec import PodTerm, Requirement, Selector
-from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.pod_spec import PodTerm, Requirement, Selector
+from k8slab.domain.cluster.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.selection.classes import SelectorClasses
 from k8slab.policies.selection.counters import DomainCounter, Gains, Layout

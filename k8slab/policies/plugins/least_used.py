@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Floats
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.policies.plugins.base import Decision
 
 

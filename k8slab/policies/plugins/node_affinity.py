@@ -7,9 +7,9 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Mask
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import NodeTerm, NodeTerms, PodSpec
-from k8slab.domain.selectors import node_term_mask, node_terms_mask
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import NodeTerm, NodeTerms, PodSpec
+from k8slab.domain.cluster.selectors import node_term_mask, node_terms_mask
 from k8slab.policies.plugins.base import Decision, Narrowing, Rejection, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 

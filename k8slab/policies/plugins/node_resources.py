@@ -15,7 +15,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.resources import (
+from k8slab.domain.cluster.resources import (
     CPU,
     EPHEMERAL_STORAGE,
     MEMORY,

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Mask
-from k8slab.domain.columns import NodeColumns, Taint, Taints, Tolerations
+from k8slab.domain.cluster.columns import NodeColumns, Taint, Taints, Tolerations
 from k8slab.policies.plugins.base import Decision, Rejection, RejectionKind, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 

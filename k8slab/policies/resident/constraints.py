@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
-from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodTerm, SpreadConstraint
-from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PLAIN, PodTerm, SpreadConstraint
+from k8slab.domain.cluster.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins import InterPodAffinity, NodePorts, PodTopologySpread
 from k8slab.policies.plugins.inter_pod_affinity import incoming_selector, reaches
 from k8slab.policies.plugins.pod_topology_spread import topology_keys

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, Tolerations
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodSpec
+from k8slab.domain.cluster.columns import NodeColumns, Tolerations
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PLAIN, PodSpec
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
 

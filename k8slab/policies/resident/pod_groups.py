@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from k8slab.domain.columns import Tolerations
+from k8slab.domain.cluster.columns import Tolerations
+from k8slab.domain.cluster.pod_spec import HostPort, PodSpec, Selector
+from k8slab.domain.cluster.selectors import selects
 from k8slab.domain.growing_table import GrowingTable
-from k8slab.domain.pod_spec import HostPort, PodSpec, Selector
-from k8slab.domain.selectors import selects
 from k8slab.policies.selection.specs import ListedTerm, listed_terms
 
 _Label = tuple[str, str]

@@ -5,11 +5,11 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.resources import PODS
+from k8slab.domain.cluster.selectors import selector_mask
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.resources import PODS
-from k8slab.domain.selectors import selector_mask
 from k8slab.kernels.scheduling.inter_pod import ANTI_AFFINITY
 from k8slab.kernels.scheduling.preemption import ConstraintSearch
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY

@@ -11,9 +11,9 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import SPEC_LABEL
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import SPEC_LABEL
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.kernels.scheduling.scan import StaticTables
 from k8slab.policies.engine.scan import STATIC_TABLE_BYTES
 from k8slab.policies.engine.static_tables import static_tables
@@ -108,7 +108,7 @@ class StaticRows:
         """Update the only table that depends on images."""
         for score, weight in self._policy.scores:
             if type(score) is ImageLocality:
-                self.tables.bonus[row, : len(nodes)] = weight * score.__k8slab_scores__(spec, nodes)
+                self.tables.bonus[row, : len(nodes)] = weight * score._node_scores(spec, nodes)
 
     def _update(self, samples: dict[int, int], pods: PodColumns, nodes: NodeColumns) -> None:
         """Update the rows of some constraint classes, given one of `pods` for each."""

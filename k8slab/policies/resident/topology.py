@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns, with_room
+from k8slab.domain.cluster.columns import NodeColumns, with_room
 from k8slab.domain.growing_table import GrowingTable
 from k8slab.kernels.scheduling.inter_pod import INCREMENTS, TABLES, InterPodTables
 from k8slab.kernels.trials.tables import DOMAINS, MAX_COUNT

@@ -6,7 +6,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.cluster.columns import PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.trials import placement

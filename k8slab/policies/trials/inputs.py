@@ -9,8 +9,8 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.index import DeviceMatcher
 from k8slab.domain.claims.ledger import ClaimLedger, LedgerSource
 from k8slab.domain.claims.subjects import claiming_pods
-from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
-from k8slab.domain.devices import DeviceAllocations
+from k8slab.domain.cluster.columns import NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.cluster.devices import DeviceAllocations
 from k8slab.policies.plugins.base import Filter
 from k8slab.policies.plugins.pod_topology_spread import PodTopologySpread
 from k8slab.policies.policy import Policy

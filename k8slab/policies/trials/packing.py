@@ -9,8 +9,8 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies.trials.trial import Trial
 
 

@@ -33,13 +33,13 @@ from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.requests import running_labels
 from k8slab.datasets.node_objects import read_dump
-from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
-from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.descheduler import adopt_descheduler, history_labels
 from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, measured_counts, read_autoscaler

@@ -6,7 +6,7 @@ from typing import Any, Final
 from k8slab.application.workloads.spec import JobRules
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.replicas import desired_job_pods
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.limits import MAX_INT32
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.domain.admission.limit_range import LimitRangeItem
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.simulation.adoption.recommendation_bounds import Bounds, Size, within_container_range, within_pod_range
 
 CONTAINER_LISTS: Final = ("containers", "initContainers")

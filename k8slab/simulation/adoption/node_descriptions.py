@@ -20,8 +20,8 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.tables.frames import DEFAULT_PODS
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
-from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
+from k8slab.domain.cluster.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from k8slab.simulation.adoption.provider_labels import TYPE_PROPERTY, gpu_count, with_provider_labels
 from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue

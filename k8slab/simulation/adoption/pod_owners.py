@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pods import is_finished, owner_of
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.resources import CPU
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.simulation.workloads.pod_names import PodOwner, match_pods
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
-from k8slab.domain.resources import CPU, MEMORY, is_gpu, unit_of
+from k8slab.domain.cluster.resources import CPU, MEMORY, is_gpu, unit_of
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType
 from k8slab.simulation.node_autoscaling.providers import type_name
 

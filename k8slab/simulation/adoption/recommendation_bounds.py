@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from k8slab.datasets.kubernetes.fields import Fields
 from k8slab.domain.admission.limit_range import LimitRangeItem
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.resources import CPU
 
 
 class Size(NamedTuple):

@@ -10,7 +10,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.requests import is_tracked_resource, pod_total
 from k8slab.datasets.kubernetes.templates import with_metadata
-from k8slab.domain.resources import PODS, unit_of
+from k8slab.domain.cluster.resources import PODS, unit_of
 from k8slab.units import parse_quantity
 
 # The field of a controller's spec that holds its `ServerAdmission`.

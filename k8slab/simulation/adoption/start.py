@@ -7,7 +7,7 @@ import numpy as np
 from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, PodColumns
+from k8slab.domain.cluster.columns import NEVER, PodColumns
 from k8slab.domain.health.node_lifecycle.taint_eviction import EvictionTimer
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState

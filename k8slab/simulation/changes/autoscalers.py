@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
 from typing import Any
 
-from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.plausible_amounts import with_unit
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.plausible_amounts import with_unit
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue

@@ -9,13 +9,13 @@ import numpy as np
 
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.datasets import Workload
-from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import Codes, Toleration
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.columns import Codes, Toleration
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.copying import without_keys
-from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.kueue.config import PRIORITY_LABEL
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import UnknownName
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.specs import DaemonSet, Part, PodStream

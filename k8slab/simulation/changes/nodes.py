@@ -10,13 +10,13 @@ import numpy as np
 
 from k8slab.datasets import Cluster
 from k8slab.datasets.joining import join_clusters
-from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Taints
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.columns import Codes, Taints
+from k8slab.domain.cluster.overcommit import overcommitted, physical_size
+from k8slab.domain.cluster.pod_spec import HOSTNAME
+from k8slab.domain.cluster.resources import CPU, GPU, PODS
 from k8slab.domain.health.node_lifecycle.node_taints import NOT_READY, UNREACHABLE, UNSCHEDULABLE
-from k8slab.domain.overcommit import overcommitted, physical_size
-from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.domain.resources import CPU, GPU, PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.limits import PODS as MAX_PODS

@@ -5,9 +5,9 @@ from dataclasses import replace
 from typing import Any
 
 from k8slab.datasets import Workload
+from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.dates import with_attributes
 from k8slab.domain.notices import collected_warnings
-from k8slab.domain.resources import MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.random_usage import RandomUsage
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage

@@ -8,10 +8,10 @@ from typing import Any, Final
 from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE
 from k8slab.datasets import Cluster
 from k8slab.datasets.joining import join_clusters
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME
+from k8slab.domain.cluster.spot import SPOT_LABELS, is_spot
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL
-from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.domain.spot import SPOT_LABELS, is_spot
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.changes.autoscalers import NodeAutoscaler, changed_autoscalers, groups_of, pools_of
 from k8slab.simulation.changes.nodes import unused_names

@@ -8,9 +8,9 @@ from typing import Any, Final
 from k8slab import policies
 from k8slab.application.jobs.queue_policy import as_queue
 from k8slab.datasets import Cluster
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.kueue.config import Cohort, KueueConfig, Quota
-from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.changes.autoscalers import higher_maximum
 from k8slab.simulation.changes.nodes import larger_nodes, more_nodes

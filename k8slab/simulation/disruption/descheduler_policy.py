@@ -13,7 +13,8 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.cluster.api_parsing import parse_selector
+from k8slab.domain.cluster.pod_spec import Requirement, Selector
 from k8slab.domain.disruption import descheduler_policy as names
 from k8slab.domain.disruption.descheduler_policy import (
     DeschedulerPolicy,
@@ -22,7 +23,6 @@ from k8slab.domain.disruption.descheduler_policy import (
     Protections,
     Strategy,
 )
-from k8slab.domain.pod_spec import Requirement, Selector
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32
 from k8slab.simulation.disruption.descheduler_validation import check_evictor, check_metrics_providers, check_strategy

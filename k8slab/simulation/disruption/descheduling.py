@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from k8slab.application.disruption.descheduler import Descheduler as DeschedulerLoop
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.domain.api_parsing import check_field_types, expect_list
+from k8slab.domain.cluster.api_parsing import check_field_types, expect_list
 from k8slab.domain.disruption.descheduler_policy import (
     BALANCE,
     DeschedulerPolicy,

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.api_parsing import check_field_types
+from k8slab.domain.cluster.api_parsing import check_field_types
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
 from k8slab.simulation.distributions import Duration

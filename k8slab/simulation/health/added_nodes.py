@@ -10,7 +10,7 @@ from functools import cached_property
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.streams import Streams
 from k8slab.simulation.health.fault_base import Fault, has_labels

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar, Final
 
-from k8slab.domain.spot import is_spot
+from k8slab.domain.cluster.spot import is_spot
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.health.fault_base import Fault, check_labels, check_number, check_probability, has_labels

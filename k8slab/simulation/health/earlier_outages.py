@@ -5,9 +5,9 @@ from collections.abc import Sequence
 import numpy as np
 
 from k8slab.application.disruption.evictor import is_cordoned
+from k8slab.domain.cluster.state_codes import UNKNOWN
 from k8slab.domain.health.node_lifecycle.node_taints import no_execute_taints, no_schedule_taints
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.state_codes import UNKNOWN
 from k8slab.simulation.disruption.evictor import node_bound_pods
 from k8slab.simulation.workloads.ready_start import start_ready
 lazy from k8slab.domain.arrays import Ints

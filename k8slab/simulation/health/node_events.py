@@ -12,7 +12,7 @@ from k8slab.application.health.node_changes import is_deleted, remove_taint, set
 from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError
 from k8slab.simulation.health.fault_base import Fault

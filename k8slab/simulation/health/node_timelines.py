@@ -12,7 +12,7 @@ from functools import partial
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler

@@ -13,9 +13,9 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.resources import MEMORY
 from k8slab.simulation.workloads.kubelets import ContainerStarts, PredictedFault
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state import ClusterState

@@ -6,7 +6,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.health.detectors import Suspicions
 
 

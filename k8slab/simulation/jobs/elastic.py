@@ -9,10 +9,10 @@ from k8slab import limits
 from k8slab.application.jobs.table import job_numbers
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
-from k8slab.domain.job_columns import GANG, MIN_COUNT, NOMINAL_PODS, SIZE_RANGES, SIZE_UNITS
-from k8slab.domain.resources import CPU, PODS
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT, NOMINAL_PODS, SIZE_RANGES, SIZE_UNITS
+from k8slab.domain.cluster.resources import CPU, PODS
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.specs import Part, PodStream
 

@@ -17,9 +17,9 @@ from typing import Final, Protocol
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import SPEC_LABEL
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.devices import SPEC_LABEL
+from k8slab.domain.cluster.resources import CPU
 from k8slab.kernels.jobs.chooser import DEVICE, NODE, POD, Chooser
 from k8slab.kernels.jobs.loop_state import NOW, STOPPED, Loop
 from k8slab.kernels.scheduling import node_plugins

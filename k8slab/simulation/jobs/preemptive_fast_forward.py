@@ -18,8 +18,8 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.speed import JobSpeeds
 from k8slab.application.runtime.calendar import IntervalLimits
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.runtime.fast_paths import PREEMPTIVE_LOOP

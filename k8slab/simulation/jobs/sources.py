@@ -9,10 +9,10 @@ from k8slab.application.jobs.table import JobTable, gang_keys
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, forms_jobs
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT_LABEL, forms_jobs
+from k8slab.domain.cluster.state_codes import FAILED
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.jobs.trace_pods import TracePods
 from k8slab.simulation.jobs.workflows import Workflows
 from k8slab.simulation.workloads.kubelets import Kubelets

@@ -14,8 +14,8 @@ import numpy.typing as npt
 from k8slab.application.jobs.table import job_numbers
 from k8slab.datasets.dependencies import filled_cells, job_names, read_dependencies, resolve_stages
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER, Codes
-from k8slab.domain.job_columns import DEPENDS_ON, GANG, WORKFLOW
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.job_columns import DEPENDS_ON, GANG, WORKFLOW
 lazy from k8slab.simulation.jobs.sources import BarePods
 
 

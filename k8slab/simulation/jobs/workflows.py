@@ -15,10 +15,10 @@ from k8slab.datasets._parts import make_unique
 from k8slab.datasets.dependencies import job_names
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER, Names
-from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, NOMINAL_PODS, WORKFLOW
-from k8slab.domain.pod_facts import NO_WORKFLOWS
-from k8slab.domain.state_codes import FINISHED_EVENT, SUCCEEDED
+from k8slab.domain.cluster.columns import NEVER, Names
+from k8slab.domain.cluster.job_columns import DEPENDS_ON, ESTIMATE_S, NOMINAL_PODS, WORKFLOW
+from k8slab.domain.cluster.pod_facts import NO_WORKFLOWS
+from k8slab.domain.cluster.state_codes import FINISHED_EVENT, SUCCEEDED
 from k8slab.kernels.jobs.aging import WorkLeft
 from k8slab.simulation.jobs.trace_pods import TracePods
 from k8slab.state.cluster_state import ClusterState

@@ -11,14 +11,14 @@ from k8slab.application.kueue.controller import KueueController, ManagedJobs
 from k8slab.application.kueue.node_watcher import NodeWatcher
 from k8slab.application.kueue.pod_sets import QuotaResource, Template
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, PodColumns, Tolerations
-from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
-from k8slab.domain.job_columns import SLICE_SIZE
+from k8slab.domain.cluster.columns import Codes, PodColumns, Tolerations
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.cluster.job_columns import SLICE_SIZE
+from k8slab.domain.cluster.pod_spec import NodeTerm, PodSpec, Requirement
+from k8slab.domain.cluster.resources import GPU, PODS, is_gpu
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL, KueueConfig
 from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
-from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.domain.topology.columns import REQUEST_LABELS, request_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.incremental.service import PlacementService

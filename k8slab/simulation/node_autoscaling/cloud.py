@@ -21,13 +21,13 @@ from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
-from k8slab.domain.devices import device_capacity
+from k8slab.domain.cluster.columns import NEVER, Codes, Codes32, Names, Taints
+from k8slab.domain.cluster.devices import device_capacity
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.resources import is_gpu
 from k8slab.domain.instants import HOUR_NS
+from k8slab.domain.metrics.run_tables import emit_node_scaling
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.resources import is_gpu
-from k8slab.domain.run_tables import emit_node_scaling
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import Fixed, as_distribution, draw_durations

@@ -19,11 +19,11 @@ from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
 from k8slab.datasets.tables.prices.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.prices.price_lists import BURSTABLE, ZONES, Row, is_price_list
 from k8slab.datasets.tables.prices.spot_column import parse_spot_cell, spot_cell
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.overcommit import RATIO_NAMES
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import PODS, column_of
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.overcommit import RATIO_NAMES
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import PODS, column_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import is_frame
 from k8slab.files.documents import parse_toml

@@ -16,10 +16,10 @@ from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.node_autoscaling.karpenter.controller import Karpenter
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.serial_numbers import serial_numbers
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.custom_controllers import ensure_components

@@ -24,19 +24,19 @@ from k8slab.application.node_autoscaling.karpenter.pools import (
     UNLIMITED,
     PoolConfig,
 )
-from k8slab.domain.api_parsing import as_instance, check_field_types, expect_integer, expect_list
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.api_parsing import as_instance, check_field_types, expect_integer, expect_list
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.manifest_taints import taints_as_text
+from k8slab.domain.cluster.plausible_amounts import check_units
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import PODS, ResourceSchema
 from k8slab.domain.dates import with_attributes
-from k8slab.domain.manifest_taints import taints_as_text
 from k8slab.domain.node_autoscaling.karpenter import budgets
 from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
-from k8slab.domain.plausible_amounts import check_units
-from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.ports import ControllerPort
-from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor, pods_of_kind

@@ -8,10 +8,10 @@ import numpy as np
 from k8slab.datasets.kubernetes.missing_labels import unmet_requirements
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec, Requirement
+from k8slab.domain.cluster.selectors import node_value_matches
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec, Requirement
-from k8slab.domain.selectors import node_value_matches
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS
 from k8slab.simulation.workloads.specs import Part, PodStream
 lazy from k8slab.datasets.cluster import Cluster

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from statistics import fmean
 from typing import Final, NamedTuple
 
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.spot import is_spot
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.spot import is_spot
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType
 from k8slab.simulation.node_autoscaling.providers import type_name

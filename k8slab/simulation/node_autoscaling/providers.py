@@ -6,7 +6,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from k8slab.domain.resources import is_gpu
+from k8slab.domain.cluster.resources import is_gpu
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType
 from k8slab.simulation.node_autoscaling.node_labels import ARCH
 

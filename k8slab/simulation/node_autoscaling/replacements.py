@@ -14,7 +14,7 @@ from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutosc
 from k8slab.application.node_autoscaling.node_deletion import TAINT as SCALE_DOWN_TAINT
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.run_tables import emit_node_scaling
+from k8slab.domain.metrics.run_tables import emit_node_scaling
 from k8slab.simulation.node_autoscaling.cloud import OUT_OF_CAPACITY, Cloud
 from k8slab.simulation.runtime.world import World
 

@@ -16,9 +16,9 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes32
+from k8slab.domain.cluster.columns import NEVER, Codes32
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.kernels.runtime.fast_forward_columns import NO_HEADROOM, NO_SUCCESSORS, HeadroomColumns
 from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
 from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS

@@ -15,14 +15,14 @@ from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER, Taint
+from k8slab.domain.cluster.columns import NEVER, Taint
+from k8slab.domain.cluster.resources import MEMORY
+from k8slab.domain.cluster.state_codes import FAILED
 from k8slab.domain.disruption.descheduler_policy import SYSTEM_CRITICAL
 from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_tables import emit_event, emit_healing
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.resources import MEMORY
-from k8slab.domain.run_tables import emit_event, emit_healing
-from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
 from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
 from k8slab.simulation.overcommit.headroom import Headroom

@@ -6,9 +6,9 @@ import numpy as np
 
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU
 from k8slab.state.tables import Column
 lazy from k8slab.simulation.overcommit.delivered import DeliveredUsage
 lazy from k8slab.simulation.overcommit.headroom import Headroom

@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.resources import CPU
 from k8slab.errors import InputError
 from k8slab.simulation.pod_autoscaling.recorded_metric import HeldValue
 from k8slab.simulation.runtime.settings import RunInputs, built_in_autoscalers

@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from k8slab.domain.plausible_amounts import from_manifest
+from k8slab.domain.cluster.plausible_amounts import from_manifest
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import parse_quantity
 

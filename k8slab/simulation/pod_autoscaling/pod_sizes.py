@@ -13,8 +13,8 @@ import numpy as np
 
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.arrays import Ints
-from k8slab.domain.resources import ResourceSchema
-from k8slab.domain.running_requests import RUNNING_LABELS, running_label, running_requests, template_request
+from k8slab.domain.cluster.resources import ResourceSchema
+from k8slab.domain.cluster.running_requests import RUNNING_LABELS, running_label, running_requests, template_request
 from k8slab.errors import InputError
 from k8slab.simulation.overcommit.building import DeclaredLimits
 from k8slab.simulation.workloads.declared_containers import AXES, RESERVING, DeclaredPod

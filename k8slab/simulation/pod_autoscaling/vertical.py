@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, PERIOD_NS, SizedWorkload
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
-from k8slab.domain.api_parsing import check_field_types
-from k8slab.domain.plausible_amounts import check_units
+from k8slab.domain.cluster.api_parsing import check_field_types
+from k8slab.domain.cluster.plausible_amounts import check_units
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.ports import ControllerPort
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.pod_autoscaling.horizontal import check_target_name

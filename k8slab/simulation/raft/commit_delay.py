@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.ports import ControllerPort
 from k8slab.simulation.raft.store import Store, StoreRun
 from k8slab.state import ClusterState

@@ -231,7 +231,7 @@ class Elections(Reported, SuggestsNames):
         median = self.quantile(0.5)
         return f"<Elections of {self.setup.members} members: {trials:,} trials, median {median:.4g}>"
 
-    def __k8slab_report__(self) -> str:
+    def _report_html(self) -> str:
         """Return the report as one self-contained HTML page."""
         return elections_report(self)
 

@@ -191,7 +191,7 @@ class Replication(Reported, SuggestsNames):
         size = f"{setup.members} members, {setup.clients} clients"
         return f"<Replication with {size}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
-    def __k8slab_report__(self) -> str:
+    def _report_html(self) -> str:
         """Return the report as one self-contained HTML page."""
         return replication_report(self)
 

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.api_parsing import expect_list
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import MILLISECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.distributions import Duration

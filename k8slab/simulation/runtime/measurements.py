@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.kernels.runtime.fast_forward_columns import UsageOffsets
 from k8slab.simulation.overcommit.delivered import DeliveredUsage

@@ -7,7 +7,7 @@ import numpy as np
 
 from k8slab.datasets import Workload
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.errors import InputError
 from k8slab.simulation.pod_autoscaling.recorded_metric import RecordedMetric

@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.state.tables import Column
 
 _INITIAL_CAPACITY: Final = 64

@@ -6,9 +6,9 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import default_pull_policy
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.pod_spec import default_pull_policy
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins import ImageLocality
@@ -36,7 +36,7 @@ def build_start_delays(world: World, inputs: RunInputs) -> None:
             for name, row in _initial_copies(world, setting):
                 caches.put(needs.item(name), delays.node(row), 0, is_permanent=isinstance(needs, FileNeeds))
     delays.adopt(np.flatnonzero(state.pod_node >= 0), 0)
-    world.start_delays = state.__k8slab_start_delays__ = world.kubelets.start_delays = delays
+    world.start_delays = state._start_delays = world.kubelets.start_delays = delays
     world.calendar.add(delays)
     if isinstance(world.scheduler, JobScheduler):
         world.scheduler.parts.start_delays = delays

@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.simulation.start_delays.caches import NodeCaches
 from k8slab.simulation.start_delays.needs import ImageNeeds
 from k8slab.simulation.start_delays.pods import StoredPod
@@ -24,7 +24,7 @@ class ImageLists:
         for row in pod_rows.tolist():
             pod = StoredPod(self._state, row)
             if not pod.spec.images and (images := self._needs.names(pod)):
-                self._state.__k8slab_set_spec__(row, _with_images(pod.spec, images))
+                self._state._set_spec(row, _with_images(pod.spec, images))
 
     def next_ns(self, now_ns: int) -> int | None:
         """Return the next time at which the images of a node may differ from its list."""
@@ -34,7 +34,7 @@ class ImageLists:
         """Write the images of the changed nodes."""
         for row in sorted(self._caches.changed_nodes):
             images = tuple(self._needs.listed[item.name] for item in sorted(self._caches.complete_items(row, now_ns)))
-            self._state.__k8slab_set_node_images__(row, images)
+            self._state._set_node_images(row, images)
         self._caches.changed_nodes.clear()
 
 

@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.resources import MEMORY
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.resources import MEMORY
 from k8slab.state import ClusterState
 
 
@@ -48,7 +48,7 @@ class StoredPod(NamedTuple):
         return None if column is None else column[self.row]
 
     def number(self, key: str) -> float:
-        return self.state.__k8slab_pod_number__(key, self.row)
+        return self.state._pod_number(key, self.row)
 
     @property
     def spec(self) -> PodSpec:

@@ -7,7 +7,7 @@ from typing import Final, Literal, NamedTuple
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
 from k8slab.datasets.kubernetes.requests import container_fields, effective_requests, is_sidecar, pod_total
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.units import amount
 
 # The `DeclaredPod` of a pod without a workload, as JSON, if it has several containers and any limit.

@@ -12,7 +12,7 @@ import numpy as np
 
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes32
+from k8slab.domain.cluster.columns import Codes32
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, EventBuffer, Successors
 
 # The limits on the completions and new pods that one interval prepares. Within them, the number follows the demand.

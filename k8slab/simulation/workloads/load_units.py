@@ -11,10 +11,10 @@ from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.datasets.time_series import STATES_UNIT, cores_per_unit
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_tracks import almost_only_rises
 

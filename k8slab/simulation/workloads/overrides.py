@@ -11,8 +11,8 @@ from typing import Any, Final
 import numpy as np
 lazy import pandas as pd
 
-from k8slab.domain.api_parsing import describe_type
 from k8slab.domain.array_inputs import as_integers
+from k8slab.domain.cluster.api_parsing import describe_type
 from k8slab.domain.dates import with_attributes
 from k8slab.domain.instants import DAY_NS, SECOND_NS
 from k8slab.domain.notices import collected_warnings

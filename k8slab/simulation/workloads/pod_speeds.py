@@ -5,7 +5,7 @@ from itertools import pairwise
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 
 class PodSpeeds:

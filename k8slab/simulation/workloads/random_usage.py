@@ -9,7 +9,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.usage import KeepsDefaultShares, Usage, check_usage_fraction

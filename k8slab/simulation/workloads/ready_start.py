@@ -8,7 +8,7 @@ import numpy as np
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.simulation.workloads.imported import ExistingPods, Imported
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, StatefulSet

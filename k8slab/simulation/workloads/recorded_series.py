@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, PodColumns
-from k8slab.domain.job_columns import GANG, JOB
-from k8slab.domain.resources import CPU, GPU, is_gpu
+from k8slab.domain.cluster.columns import Codes, PodColumns
+from k8slab.domain.cluster.job_columns import GANG, JOB
+from k8slab.domain.cluster.resources import CPU, GPU, is_gpu
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.imported import Imported, running_quantity
 from k8slab.simulation.workloads.pod_names import PodOwner, match_pods

@@ -8,7 +8,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.runtime.container_runs import container_lives
 from k8slab.simulation.workloads.availability import (

@@ -12,13 +12,13 @@ from k8slab.application.workloads.controller import WorkloadController
 from k8slab.application.workloads.rollouts import HASH_LABELS, Rollout, RolloutStatus, check_update, is_draft
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.datasets.kubernetes.pods import template_spec
-from k8slab.domain.api_parsing import describe
+from k8slab.domain.cluster.api_parsing import describe
+from k8slab.domain.cluster.pod_spec import Owner, PodSpec
+from k8slab.domain.cluster.running_requests import RUNNING_LABELS
+from k8slab.domain.cluster.taints import parse_toleration
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import Owner, PodSpec
+from k8slab.domain.metrics.run_tables import emit_rescale
 from k8slab.domain.ports import EventSinkPort
-from k8slab.domain.run_tables import emit_rescale
-from k8slab.domain.running_requests import RUNNING_LABELS
-from k8slab.domain.taints import parse_toleration
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.simulation.distributions import Duration

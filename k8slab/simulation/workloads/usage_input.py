@@ -9,7 +9,7 @@ import numpy as np
 lazy import pandas as pd
 
 from k8slab.datasets import Workload
-from k8slab.domain.api_parsing import describe_type
+from k8slab.domain.cluster.api_parsing import describe_type
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas

@@ -16,9 +16,9 @@ from k8slab.datasets.tables.series_file import with_time_column
 from k8slab.datasets.tables.usage_samples import RESOURCES, CpuUnit, UsageSamples
 from k8slab.datasets.usage_export import read_export
 from k8slab.domain.arrays import Floats
+from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
+from k8slab.domain.cluster.resources import CPU, GPU, MEMORY
 from k8slab.domain.notices import Notice, collected_warnings
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
-from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.documents import parse_documents

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.resources import CPU, GPU, is_gpu
+from k8slab.domain.cluster.resources import CPU, GPU, is_gpu
 from k8slab.kernels.runtime.usage_samples import add_integrals, current_samples, list_steps
 from k8slab.state.migrations import Migrations
 from k8slab.state.tables import Column

@@ -10,7 +10,7 @@ lazy import pandas as pd
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.usage_samples import WHAT, UsageSamples, read_usage_table
 from k8slab.datasets.traces import usage_formats
-from k8slab.domain.api_parsing import describe_type
+from k8slab.domain.cluster.api_parsing import describe_type
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.text import named_stream, read_bytes, source_name

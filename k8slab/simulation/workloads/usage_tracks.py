@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_series import Containers, Track
 lazy from k8slab.datasets.tables.usage_samples import UsageSamples

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers, Track
 from k8slab.simulation.workloads.usage_tracks import Samples, SampleTimes, common_times, current_samples, samples_of

@@ -5,7 +5,7 @@ import pytest
 
 from k8slab.analysis.explain.backlog import Backlog
 from k8slab.analysis.explain.packing import can_pack, can_share_devices
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.units import format_duration
 from tests.support.simulation.small_inputs import nodes, pods
 from tests.support.simulation.wait_causes import bottlenecks, total_wait

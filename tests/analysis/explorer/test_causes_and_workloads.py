@@ -12,7 +12,7 @@ from k8slab.analysis.explain.causes import MEANINGS, Cause
 from k8slab.analysis.explain.checks import WaitChecks, wait_checks
 from k8slab.analysis.explorer import document, run_causes, run_timeline
 from k8slab.analysis.explorer.timeline import Steps
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load
 from tests.support.explorer import page_data, shrinking_run, two_cause_run
 

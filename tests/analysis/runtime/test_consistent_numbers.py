@@ -6,7 +6,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.cluster.job_columns import GANG
 from k8slab.simulation.workloads.usage import load_integrals
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")

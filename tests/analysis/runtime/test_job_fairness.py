@@ -60,7 +60,7 @@ def test_gantt_chart_marks_preemptions_also_after_loading(tmp_path):
     assert len(ax.collections[-1].get_segments()) == 4
     plt.close("all")
     result.save(tmp_path)
-    assert k8slab.load(tmp_path).__k8slab_report__() == result.__k8slab_report__()
+    assert k8slab.load(tmp_path)._report_html() == result._report_html()
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.jobs.job_frames import tenant_shares
 from k8slab.analysis.runtime.node_load import NodeChanges
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.simulation.runtime.history import Outages
 from tests.support.simulation.small_inputs import nodes, pods
 

@@ -2,7 +2,7 @@
 
 from k8slab.application.cluster_scheduler.queue import PendingQueue
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.ports.object_store import ObjectKey, StoredObject
 
 
 def pod(name, created="2026", **spec):

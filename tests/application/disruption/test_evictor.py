@@ -6,11 +6,11 @@ import pytest
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import OPERATOR, Cordon, Evictor, is_cordoned
 from k8slab.application.runtime.labels import GRACE_SECONDS
-from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.cluster.columns import Codes, Taint
+from k8slab.domain.cluster.pod_spec import Requirement
+from k8slab.domain.cluster.state_codes import CORDONED
 from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
-from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.state_codes import CORDONED
 from tests.support.scheduling.small_states import add_pod, state_of
 
 SECOND = 10**9

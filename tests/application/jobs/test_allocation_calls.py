@@ -10,7 +10,7 @@ import k8slab
 from k8slab import QueuePolicy
 from k8slab.application.jobs.allocating.allocation import _gpu_indexes, _is_unchanged, _Wanted
 from k8slab.application.jobs.allocating.allocation_capacity import NodeCapacity
-from k8slab.domain.devices import MODEL_LABELS
+from k8slab.domain.cluster.devices import MODEL_LABELS
 from k8slab.errors import InputError, PluginError
 from tests.support.simulation.jobs import GIB, ZONE, job, nodes, run, trace
 

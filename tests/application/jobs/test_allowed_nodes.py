@@ -5,8 +5,8 @@ import pytest
 
 import k8slab
 from k8slab.application.jobs.allowed_nodes import AllowedNodes
-from k8slab.domain.columns import Codes, Taint
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.domain.cluster.columns import Codes, Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec
 from k8slab.state import ClusterState
 
 

@@ -35,6 +35,6 @@ def test_result_of_an_earlier_release_is_described_as_it_ran():
 @pytest.mark.usefixtures("undrawn")
 def test_methods_and_report_of_a_replay_and_a_run_state_the_differences():
     result = k8slab.replay(pods_of(duration=[100, 50], gpu=1), nodes_of([1]), ["fcfs", "themis"], progress=False)
-    for text in (result.methods(), result.__k8slab_report__(), result.runs["themis"].methods()):
+    for text in (result.methods(), result._report_html(), result.runs["themis"].methods()):
         assert "NSDI 2020. Unlike in the paper, there is no auction" in text
     assert "paper" not in result.runs["fcfs"].methods()

@@ -8,7 +8,7 @@ import pytest
 import k8slab
 from k8slab import Checkpoints, QueuePolicy
 from k8slab.application.jobs.progress import _time_for
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from tests.support.simulation.jobs import job, nodes, run, trace
 
 SECOND = 10**9

@@ -8,8 +8,8 @@ import pytest
 import k8slab
 from k8slab.application.jobs.topology import Topology, TopologyPlacer
 from k8slab.application.jobs.tracker import WaitingJob
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.domain.topology.placement import DomainTree
 from k8slab.domain.topology.request import Slice, TopologyRequest
 from k8slab.errors import InputError, UnknownName

@@ -8,7 +8,7 @@ import numpy as np
 from k8slab.application.node_autoscaling.karpenter.domains import claim_domains, keys_of
 from k8slab.application.node_autoscaling.karpenter.steps import _extended
 from k8slab.domain.claims.index import INSTANCE_TYPE
-from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 
 
 @dataclass

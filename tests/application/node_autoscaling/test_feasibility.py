@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
-from k8slab.domain.columns import Codes, Taint, Toleration
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.policies import policy
 from k8slab.state import ClusterState
 

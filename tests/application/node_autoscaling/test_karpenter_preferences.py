@@ -12,11 +12,20 @@ from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings, PoolConfig
 from k8slab.application.node_autoscaling.karpenter.simulation import ON_UPCOMING, SchedulingSimulator
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup
-from k8slab.domain.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.pod_spec import (
+    HOSTNAME,
+    ZONE,
+    HostPort,
+    NodeTerm,
+    PodSpec,
+    PodTerm,
+    Requirement,
+    SpreadConstraint,
+)
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.policies import policy
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.state import ClusterState

@@ -9,7 +9,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.application.node_autoscaling.karpenter.controller import Karpenter, _PendingReplacement
 from k8slab.application.node_autoscaling.karpenter.steps import _extended
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 SECOND = 10**9
 JOINED = SimpleNamespace(node_row=0, ended_ns=NEVER)

@@ -11,7 +11,7 @@ from k8slab.application.node_autoscaling.running_pods import STAYS
 from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner
 from k8slab.application.node_autoscaling.soft_taints import DELETION_CANDIDATE
 from k8slab.conformance.controllers.cluster_autoscaler import removable_at
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.cluster_autoscaler import scale_down as reference

@@ -4,8 +4,8 @@ import pytest
 
 from k8slab.application.runtime.calendar import Calendar, Rank, Ticks
 from k8slab.application.runtime.event_log import EventLog
-from k8slab.domain.columns import NEVER
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock

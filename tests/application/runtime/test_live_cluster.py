@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from k8slab import AutoScalingConfig, KubernetesOrchestrator, NodeState, PodPhase, facade
+from k8slab import AutoScalingConfig, KubernetesOrchestrator, NodeState, PodPhase
 from k8slab.domain.instants import from_ns
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, MetricSpec
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.infrastructure import VirtualClock
+from k8slab.orchestrator import facade
 from tests.support.orchestrator.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
 
 HPA = HorizontalPodAutoscaler(8, 2, (MetricSpec("Resource", "Utilization", 50, "cpu"),))

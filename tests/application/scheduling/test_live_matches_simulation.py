@@ -9,10 +9,10 @@ import k8slab
 from k8slab import Cluster, KubernetesOrchestrator, Node, NodeState, Workload
 from k8slab import simulation as sim
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import GPU, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.infrastructure import InMemoryNodeRepository, InMemoryPodRepository, VirtualClock
 from k8slab.state import ClusterState

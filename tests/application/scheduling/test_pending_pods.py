@@ -9,11 +9,11 @@ import pytest
 import k8slab
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.application.scheduling.controller import SchedulingController
-from k8slab.domain.api_objects import ApiObjects, Service
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.api_objects import ApiObjects, Service
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import Requirement, SpreadConstraint
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import Requirement, SpreadConstraint
 from k8slab.policies import Policy, policy
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.simulation import Deployment, Job

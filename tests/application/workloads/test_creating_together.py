@@ -5,7 +5,7 @@ import numpy as np
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.application.workloads.imported import ImportedSpec
 from k8slab.application.workloads.spec import WorkloadSpec
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.pod_spec import PodSpec
 from tests.support.scheduling.small_states import state_of
 
 REQUEST = np.array([100, 2**20, 1])

@@ -9,7 +9,7 @@ from k8slab.application.workloads import rollouts
 from k8slab.application.workloads.deployments import rolling_step, scaled
 from k8slab.application.workloads.rollouts import HELD, PROGRESSING, Rollout, RolloutStatus
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 
 WEB = WorkloadSpec("web", "Deployment", np.array([1]), strategy=Strategy(max_surge=3))
 STATUS = RolloutStatus(PROGRESSING, "2", updated=2, old=2, running_old=2, ready=3, available=3, min_ready=3)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab.application.workloads.stateful_sets import Member, next_step
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError
 from k8slab.experiments.runtime.scenario import build_scenario

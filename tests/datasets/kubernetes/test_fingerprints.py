@@ -8,7 +8,7 @@ from k8slab.datasets.kubernetes.admission import Admission, _total_limits, _with
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import PodReader
-from k8slab.domain.api_parsing import UNVALIDATED
+from k8slab.domain.cluster.api_parsing import UNVALIDATED
 from k8slab.errors import InputError
 from k8slab.units import parse_quantity
 

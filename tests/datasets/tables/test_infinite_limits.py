@@ -8,7 +8,7 @@ import pytest
 
 from k8slab import Workload
 from k8slab.datasets import load_trace
-from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.cluster.job_columns import DUE_IN_S
 from k8slab.errors import InputError
 from k8slab.simulation import InstanceCatalogue
 

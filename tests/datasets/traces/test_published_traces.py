@@ -151,7 +151,7 @@ def test_gpu_replay_shows_its_gpus_and_their_utilization(gpu, monkeypatch):
     result = k8slab.replay(SAMPLES / "tiresias_jobs.csv", queues="fcfs", progress=False, **size)
     assert result.main_metrics[3:] == ["cpu_utilization"] * (gpu != "gpu") + [f"{gpu}_utilization"]
     assert result.table().iloc[0, -1] == "93.30"
-    facts = re.sub("<[^>]*>", " ", result.__k8slab_report__()).split()
+    facts = re.sub("<[^>]*>", " ", result._report_html()).split()
     assert facts[facts.index("load") - 2 :][:2] == ["GPUs", "16"]
     assert ("cores" in facts) == (gpu != "gpu")
 

@@ -10,8 +10,8 @@ import pytest
 
 import k8slab
 from k8slab.datasets import Cluster, Workload, load_trace, swf
-from k8slab.domain.columns import NEVER
-from k8slab.domain.job_columns import ESTIMATE_S, GANG
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.job_columns import ESTIMATE_S, GANG
 from k8slab.errors import InputError, InputWarning
 from tests.support.paths import SHARED
 

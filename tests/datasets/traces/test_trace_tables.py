@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 from k8slab.datasets import ZONE, Workload, load_trace
-from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.cluster.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
 from k8slab.errors import InputError, InputWarning
 
 GANGS = """job,count,cpu,memory,gang,min_count,topology_key,tenant,submit_s,duration_s,estimate_s

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import Requirement
 from k8slab.domain.disruption.budgets import (
     DISRUPTED_POD_TIMEOUT_NS,
     BudgetPod,
@@ -19,7 +20,6 @@ from k8slab.domain.disruption.budgets import (
     budget_status,
     scaled_value,
 )
-from k8slab.domain.pod_spec import Requirement
 from k8slab.errors import InputError
 from k8slab.state import ClusterState
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from k8slab.domain.columns import Taint, Toleration
+from k8slab.domain.cluster.columns import Taint, Toleration
 from k8slab.domain.disruption.descheduling import EvictablePod, NodeUsage, _evict_from_nodes
 
 SOURCE = NodeUsage(0, (4, 4), (4, 4), [EvictablePod(pod, (1, 1)) for pod in range(4)])

@@ -9,7 +9,9 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.application.runtime.event_log import EventLog
-from k8slab.domain.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.state_codes import UNKNOWN
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue, TokenBucket
 from k8slab.domain.health.node_lifecycle.heartbeats import NodeMonitor, NodeObservation
 from k8slab.domain.health.node_lifecycle.node_taints import (
@@ -37,8 +39,6 @@ from k8slab.domain.health.node_lifecycle.zones import (
     zone_state,
 )
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.state_codes import UNKNOWN
 from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock
 from k8slab.state import ClusterState

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.health.probe_times import ContainerHistory, ProbeOutcome, Probes, predict_probe_outcome
 from k8slab.domain.health.probes import Probe, ProbeKind, ProbeObservation, ProbeResult, ProbeWorker, step
 from k8slab.domain.instants import SECOND_NS

@@ -2,6 +2,7 @@
 
 import pytest
 
+from k8slab.domain.cluster.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.kueue.config import (
     ClusterQueue,
     Cohort,
@@ -16,7 +17,6 @@ from k8slab.domain.kueue.pending import leading_failures
 from k8slab.domain.kueue.preemption import Reason, _beyond_local_quota, _candidates, find_victims
 from k8slab.domain.kueue.quota import PodSet, Workload
 from k8slab.domain.kueue.scheduler import _failing_cycles, _reservation, _still_fits
-from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from tests.support.kueue.queues import admit, queue, scheduler, submit
 
 NAMES = "ABCDEFGHIJ"

@@ -3,12 +3,12 @@
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import Codes, Names, Taint
+from k8slab.domain.cluster.columns import Codes, Names, Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, NodeTerm, Requirement
 from k8slab.domain.kueue.config import ClusterQueue, Flavor, KueueConfig, Quota
 from k8slab.domain.kueue.nodes import UNCONSTRAINED, Assigned, Group, Misfit, Nodes, NodeUsage, PodNeeds, Pods
 from k8slab.domain.kueue.quota import PodSet, build_queues
 from k8slab.domain.kueue.topology import as_one, groups_to_place, uneven_slices, why_invalid, why_topology_excludes
-from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, Requirement
 from k8slab.domain.topology.request import Slice, TopologyRequest
 
 RACK = TopologyRequest(required="rack")

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab import ClusterState
 from k8slab.conformance.controllers.cluster_autoscaler import fastpath_group, removable_at, similar_groups_limit
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import PodSpec, SpreadConstraint
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
@@ -57,7 +58,6 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
     resource_utilization,
 )
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import PodSpec, SpreadConstraint
 from k8slab.errors import InputError
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.packing import EquivalentPods, pack_on_new_nodes

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.node_autoscaling.cluster_autoscaler.balancing import GroupNode, are_similar, balance, share_labels
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY
 
 AMOUNTS = {CPU: 1000, MEMORY: 1000}
 NODE = GroupNode({ZONE: "a", "pool": "web"}, AMOUNTS, AMOUNTS, AMOUNTS)

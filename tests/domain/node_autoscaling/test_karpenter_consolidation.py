@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
+from k8slab.domain.cluster.pod_spec import NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.node_autoscaling.karpenter.batching import BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import (
@@ -21,7 +22,6 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     within_budgets,
 )
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
-from k8slab.domain.pod_spec import NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError
 
 

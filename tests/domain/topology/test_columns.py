@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from k8slab.domain.job_columns import PREFERRED_TOPOLOGY, SLICE_SIZE, SLICE_TOPOLOGY, TOPOLOGY_KEY
+from k8slab.domain.cluster.job_columns import PREFERRED_TOPOLOGY, SLICE_SIZE, SLICE_TOPOLOGY, TOPOLOGY_KEY
 from k8slab.domain.topology.columns import request_of
 from k8slab.domain.topology.request import Slice, TopologyRequest
 from k8slab.errors import InputError

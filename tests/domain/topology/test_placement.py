@@ -6,7 +6,7 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.topology.placement import DomainTree, place
 from k8slab.domain.topology.request import Slice, TopologyRequest
 from tests.reference import naive_topology

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.topology.placement import UNLIMITED, DomainTree, fitting_pods, place
 from k8slab.domain.topology.request import Slice, TopologyRequest
 

@@ -140,7 +140,7 @@ def test_replay_has_the_causes_of_each_queue(tmp_path):
     loaded = k8slab.load(tmp_path)
     for one in (result, loaded):
         assert list(one.wait_causes()["cause"]) == ["full", "queue order", "full", "reservation"]
-        longest = one.__k8slab_report__().partition("<h2>Longest wait times</h2>")[2].partition("</table>")[0]
+        longest = one._report_html().partition("<h2>Longest wait times</h2>")[2].partition("</table>")[0]
         assert re.search(r">c</t[dh]>\s*<td[^>]*>2m 10s</td>\s*<td[^>]*>reservation</td>", longest), longest
     assert "behind job b" in result.runs["easy"].explain("c").answer
     assert loaded.runs["easy"].explain("c").cause == "reservation"

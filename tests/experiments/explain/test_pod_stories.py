@@ -6,8 +6,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodTerm, Requirement
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PLAIN, PodTerm, Requirement
 from k8slab.errors import InputError
 from k8slab.experiments.explain import pods as pod_stories
 from tests.support.simulation.small_inputs import nodes, pods

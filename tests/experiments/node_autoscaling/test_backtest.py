@@ -261,7 +261,7 @@ def test_backtest_has_the_metrics_and_assumptions_of_reporters(tmp_path):
         assert result.methods().count("Every pod is a replica.") == 1
         assert result.frame["evictions"].tolist() == [0, 0]
         assert "metric 'evictions' is left out" in result.manifest()["notices"][-1]
-    assert "Metrics of reporters" in found.__k8slab_report__()
+    assert "Metrics of reporters" in found._report_html()
 
 
 @pytest.mark.long

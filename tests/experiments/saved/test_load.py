@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.errors import InputError, PluginError
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.experiments.saved.tables import decode_frame, describe_columns

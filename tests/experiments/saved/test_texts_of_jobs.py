@@ -6,7 +6,7 @@ import pytest
 
 import k8slab
 from k8slab import Cluster, Simulation, Workload
-from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.cluster.job_columns import DUE_IN_S
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 CLUSTER = Cluster.from_frame(pd.DataFrame({"name": ["node"], "cpu": ["8"], "memory": ["32Gi"]}))

@@ -9,8 +9,8 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.errors import InputError, PluginError
 from k8slab.policies.routing import RoutedPolicy
 from tests.support.batch_algorithms import first_fit
@@ -86,7 +86,7 @@ def test_solver_is_called_once_for_each_run(tmp_path, undrawn):
     result.save(tmp_path)
     for copy in result, k8slab.load(tmp_path), pickle.loads(pickle.dumps(result)):
         assert [copy.placement(name, 2).node_rows.tolist() for name in ("solver", "milp")] == [[1, 0, 1]] * 2
-    assert "not measured: batch policy" in result.__k8slab_report__()
+    assert "not measured: batch policy" in result._report_html()
     assert calls == [3, 3, 3]
     with pytest.raises(InputError, match=r"Placement\.from_assignment"):
         k8slab.rerun(result.manifest(), NODES, PODS, policies=[solver])

@@ -15,7 +15,7 @@ import pytest
 
 import k8slab
 from k8slab.analysis import check_frame, imbalance_percent, stranded
-from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
+from k8slab.domain.cluster.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, Interrupted, OutputError, PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import progress

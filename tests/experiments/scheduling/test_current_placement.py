@@ -142,5 +142,5 @@ def test_current_placement_can_be_the_baseline_of_a_question(dump, tmp_path):
     options = ["-p", "first-fit", "--seeds", "1", "--workers", "1", "--out", str(tmp_path / "out")]
     CliRunner().invoke(app, ["compare", "--cluster", dump, *options])
     result = k8slab.load(tmp_path / "out").focus(baseline="current placement")
-    assert "lower with first-fit: 2 against 3" in result.__k8slab_report__()
+    assert "lower with first-fit: 2 against 3" in result._report_html()
     assert result.table()["policy"].tolist() == ["first-fit", "current placement"]

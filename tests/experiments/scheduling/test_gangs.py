@@ -8,7 +8,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.cluster.job_columns import GANG
 from k8slab.errors import InputError
 
 NODES = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi"})

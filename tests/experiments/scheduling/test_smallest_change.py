@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab import Workload
 from k8slab.analysis.frames import check_frame
-from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
+from k8slab.domain.cluster.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.experiments.scheduling import smallest_change as module
 from k8slab.experiments.scheduling.constraints import Constraint
 from k8slab.experiments.scheduling.placement import build_columns

@@ -72,7 +72,7 @@ def test_times_are_saved_and_a_rerun_measures_them_again(tmp_path, undrawn):
     result.save(tmp_path)
     for copy in k8slab.load(tmp_path), pickle.loads(pickle.dumps(result)):
         assert (copy.text, copy.methods()) == (result.text, result.methods())
-    assert "placement time (s)" in result.__k8slab_report__()
+    assert "placement time (s)" in result._report_html()
     again = k8slab.rerun(result.focus("placed").manifest(), *INPUTS)
     assert again.content_hash() == result.content_hash()
     assert not again.frame["seconds"].equals(result.frame["seconds"])

@@ -43,7 +43,7 @@ def test_answer_names_no_winner_if_the_aggregates_disagree():
 
 @pytest.mark.long
 def test_equal_ratios_do_not_contradict_the_interquartile_mean():
-    assert result_of({"b": [1, 300], "a": [3, 100]}).__k8slab_cautions__ == ()
+    assert result_of({"b": [1, 300], "a": [3, 100]})._cautions == ()
 
 
 @pytest.mark.long
@@ -74,7 +74,7 @@ def test_answer_says_which_inputs_are_synthetic(entries, words):
 )
 def test_leader_starves_jobs_if_it_doubles_the_longest_wait_often_or_on_average(own, other, count):
     result = result_of({"f1": [1] * len(own), "easy": [2] * len(own)}, {"f1": own, "easy": other})
-    assert sum(notice.count for notice in result.__k8slab_cautions__ if notice.code == "starvation") == count
+    assert sum(notice.count for notice in result._cautions if notice.code == "starvation") == count
     assert ("f1 starves jobs: it at least doubles easy's longest wait" in result.text) == bool(count)
 
 
@@ -91,7 +91,7 @@ def test_answer_has_every_finding():
     slowdowns = {name: [*values, values[-1]] for name, values in slowdowns.items()}
     waits = {"f1": [0, 0, 900, 900, 900], "easy": [0, 0, 100, 100, 100], "fcfs": [0, 0, 100, 100, 100]}
     result = result_of(slowdowns, waits, generated=True)
-    assert [notice.code for notice in result.__k8slab_cautions__] == ["no-waits", "ranking-disagrees", "starvation"]
+    assert [notice.code for notice in result._cautions] == ["no-waits", "ranking-disagrees", "starvation"]
     assert "No job waits in log/1 and log/2, which decide nothing." in result.text
 
 

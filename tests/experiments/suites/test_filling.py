@@ -58,7 +58,7 @@ def test_saved_windows_keep_their_utilization(tmp_path, undrawn):
     result.save(tmp_path)
     loaded = k8slab.load(tmp_path)
     assert loaded.text == result.text
-    assert "utilization (%)" in loaded.__k8slab_report__()
+    assert "utilization (%)" in loaded._report_html()
 
 
 @pytest.mark.long

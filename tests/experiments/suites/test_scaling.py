@@ -178,7 +178,7 @@ def test_giving_up_at_a_surge_makes_no_winner(tmp_path, undrawn):
     assert 'Its worst input is "launch"' in result.text
     assert 'The worst input of idle is "launch"' in result.about("default HPA").text
     assert result.plot.replicas().get_title("left") == "launch"
-    report = result.__k8slab_report__()
+    report = result._report_html()
     assert all(f'alt="{kind} load"' in report for kind in ("Typical", "Worst"))
 
 
@@ -213,7 +213,7 @@ def test_plot_and_report_show_both_parts_of_the_score(result):
     points = {line.get_label(): line.get_xydata()[0].tolist() for line in result.plot().lines}
     assert points["late (2.73)"] == pytest.approx([20 / 22, 100 * 2 / 16.8])
     assert points["bound (1.00)"] == [1, 0]
-    assert "plus 20 for each core-hour of unserved load" in result.__k8slab_report__()
+    assert "plus 20 for each core-hour of unserved load" in result._report_html()
     assert "replica-hours / bound" in result.to_latex()
 
 

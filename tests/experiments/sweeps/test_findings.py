@@ -33,7 +33,7 @@ def test_study_of_detectors_leads_with_delay_against_false_alarms(detectors):
     points, labels = ax.get_legend_handles_labels()
     assert labels == ["50s", "12s"]
     assert [point.get_offsets()[0].tolist() for point in points] == detectors.means(pair)[pair].to_numpy().tolist()
-    assert detectors.__k8slab_report__().partition('<img alt="')[2].startswith("False alarms against")
+    assert detectors._report_html().partition('<img alt="')[2].startswith("False alarms against")
 
 
 def test_violated_rule_comes_before_a_metric_of_the_user(tmp_path):

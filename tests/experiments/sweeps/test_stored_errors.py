@@ -56,7 +56,7 @@ def test_the_full_message_is_in_memory_and_in_the_warning(tmp_path):
     result, warning = run(["message"], tmp_path)
     assert result.failures["error"].item() == "RuntimeError: MARKED-token"
     assert "MARKED-token" in warning
-    assert "MARKED" not in result.text + result.methods() + result.__k8slab_report__()
+    assert "MARKED" not in result.text + result.methods() + result._report_html()
     assert pickle.loads(pickle.dumps(result.failures))["error"].item() == "RuntimeError: MARKED-token"
 
 

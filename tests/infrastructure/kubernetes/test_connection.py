@@ -18,7 +18,7 @@ import pytest
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.live.snapshot import write_snapshot
-from k8slab.domain.object_store import AccessDenied, StoreUnavailable, Unauthenticated, UnknownKind
+from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable, Unauthenticated, UnknownKind
 from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module

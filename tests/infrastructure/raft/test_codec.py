@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.models import Pod, PodPhase
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError
 from k8slab.infrastructure.raft.codec import decode, encode, round_trip
 from tests.support.orchestrator.orchestrators import pod
@@ -80,7 +80,7 @@ def test_shared_values_stay_shared():
 @pytest.mark.long
 def test_hashes_are_computed_by_the_process_that_decodes():
     program = (
-        "from k8slab.domain.pod_spec import PodSpec; from k8slab.infrastructure.raft.codec import encode;"
+        "from k8slab.domain.cluster.pod_spec import PodSpec; from k8slab.infrastructure.raft.codec import encode;"
         "print(encode({PodSpec(node_name='n'): 1}))"
     )
     text = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, check=True).stdout
@@ -110,7 +110,7 @@ def test_unsupported_values_are_rejected_by_type(value):
     "name",
     [
         "collections:OrderedDict",
-        "k8slab.facade:KubernetesOrchestrator",
+        "k8slab.orchestrator.facade:KubernetesOrchestrator",
         "k8slab.domain.models:datetime",
         "k8slab.domain.replicas:replicate",
         "k8slab.domain.models:Missing",

@@ -254,7 +254,7 @@ def test_unsupported_entry_is_rejected_before_it_enters_the_log(ports):
 
 @pytest.mark.long
 def test_appended_entry_is_acknowledged_only_after_its_commit(ports, monkeypatch):
-    monkeypatch.setattr("k8slab.facade.INTERVAL_S", 120)
+    monkeypatch.setattr("k8slab.orchestrator.facade.INTERVAL_S", 120)
     network = ZmqNetwork(ports)
     options = {"peers": ports, "network": network, "clock": VirtualClock()}
     with KubernetesOrchestrator("a", **options) as a:

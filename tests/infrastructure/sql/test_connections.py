@@ -9,7 +9,7 @@ import pytest
 import sqlalchemy as sa
 
 from k8slab import KubernetesOrchestrator
-from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.domain.ports.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.infrastructure import SqlStorage
 from tests.support.orchestrator.durable import Lab, pod
 from tests.support.servers.databases import PgBouncer
@@ -122,7 +122,7 @@ def test_outage_is_logged_when_it_starts_and_when_it_ends(tmp_path, caplog):
 
 @pytest.mark.servers
 def test_background_thread_continues_after_a_database_crash(postgres, postgres_url, caplog, monkeypatch):
-    monkeypatch.setattr("k8slab.facade.INTERVAL_S", 0.05)
+    monkeypatch.setattr("k8slab.orchestrator.facade.INTERVAL_S", 0.05)
     with SqlStorage(postgres_url) as storage, KubernetesOrchestrator(storage=storage) as orchestrator:
         postgres.crash()
         try:

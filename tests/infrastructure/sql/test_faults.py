@@ -14,7 +14,7 @@ from contextlib import closing, nullcontext
 import pytest
 
 from k8slab import KubernetesOrchestrator, Node, NodeState
-from k8slab.domain.object_store import (
+from k8slab.domain.ports.object_store import (
     AccessDenied,
     Create,
     Delete,

@@ -16,7 +16,7 @@ from k8slab.application import PodScheduler
 from k8slab.application.disruption.budgets import Budget
 from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.health.detectors import FixedTimeout
-from k8slab.domain.object_store import Create, Delete, ObjectKey, VersionConflict, VersionExpired
+from k8slab.domain.ports.object_store import Create, Delete, ObjectKey, VersionConflict, VersionExpired
 from k8slab.errors import AdmissionRefused, InputError, PluginError, StateConflict, UnknownName
 from k8slab.infrastructure import LocalNetwork, SqlStorage
 from k8slab.infrastructure.contract import check_node_repository, check_pod_repository

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from k8slab.application.node_autoscaling import running_pods
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.kernels.node_autoscaling import disruption, node_claims, node_claims_inputs
 
 NODES, PODS, EVENTS, OPTIONS, POOLS, RESOURCES = 9, 30, 8, 4, 2, 3

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.kernels.pod_autoscaling.pod_usage import share_loads

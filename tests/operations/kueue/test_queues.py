@@ -6,7 +6,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES
 from k8slab.datasets.kueue.manifests import read_config
 from k8slab.datasets.kueue.topology import annotated_request
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.errors import InputError
 from k8slab.operations.kueue.job_pods import Admitted, resume, stop_pods, suspend
 from k8slab.operations.kueue.queues import DumpQueues

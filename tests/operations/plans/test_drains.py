@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.operations.plans.commands.rehearsal import rehearse
 from k8slab.operations.plans.commands.steps import Drain
 from k8slab.operations.plans.drain_estimate import DrainEstimate

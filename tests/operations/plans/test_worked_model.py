@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, HostPort
 from k8slab.kernels.plans.packing import AT_MOST, NEAR, SKEW
 from k8slab.operations.plans.model import ATTACHMENTS, _scale, read_problem
 from k8slab.operations.plans.settled import Settled

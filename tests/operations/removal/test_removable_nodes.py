@@ -11,8 +11,9 @@ import k8slab
 from k8slab.analysis.frames import check_frame
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.moving import disruption_properties
-from k8slab.domain.api_objects import ApiObjects, DisruptionBudget
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.api_objects import ApiObjects, DisruptionBudget
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.domain.node_autoscaling.disruption_labels import (
     DELETION_COST,
     DO_NOT_DISRUPT,
@@ -21,7 +22,6 @@ from k8slab.domain.node_autoscaling.disruption_labels import (
     SCALE_DOWN_DISABLED,
     SCRATCH_STORAGE,
 )
-from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.errors import InputError
 from k8slab.state import ClusterState
 from tests.support.strategies import at_least, examples

@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.operations.what_if.autoscaling import autoscaling_of
 
 SECOND = 10**9

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab.application.runtime.labels import WORKLOAD
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod, _match_replacements, _with_new_workloads
 from k8slab.operations.what_if.reasons import Cause, Reason
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running

@@ -2,8 +2,8 @@
 
 import pytest
 
-from k8slab.analysis.what_if.report import notebook_view
 from k8slab.operations.what_if.change import Change
+from k8slab.operations.what_if.output.report import notebook_view
 from k8slab.operations.what_if.scope import describe_scope
 from tests.support.kubernetes.applications import cluster_of, named, scaled_object
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, running
@@ -71,7 +71,7 @@ def test_pod_that_is_not_ready_matters_through_a_shared_budget(app, is_related):
 def test_not_evaluated_names_the_accept_that_passes_it(item, expected):
     answer = cluster_of().apply([named("ConfigMap", "harmless"), item])
     assert (answer.verdict, answer.accept_to_pass) == ("not evaluated", (expected,))
-    assert f"--accept {expected}" in " ".join(answer.__k8slab_notes__)
+    assert f"--accept {expected}" in " ".join(answer._answer_notes)
 
 
 @pytest.mark.long

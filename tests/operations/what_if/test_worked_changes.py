@@ -5,7 +5,7 @@ import re
 import pytest
 
 import k8slab
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT_LABEL
 from k8slab.errors import InputError
 from k8slab.operations.what_if.applying.argo import convert_running, deployment_fields
 from k8slab.operations.what_if.change import _changed_taints
@@ -108,7 +108,7 @@ def test_safe_drain_names_its_outage_once_and_the_workload_that_loses_data():
     cache = running("Deployment", "cache", "a", pod_spec(volumes=[{"name": "data", "emptyDir": {}}]))
     answer = cluster_of(node("b"), *cache, *running("Deployment", "web", "ab")).drain("a")
     assert (answer.verdict, answer.headline.count("default/cache")) == ("safe", 1)
-    assert re.findall(r"default/[\w-]+", " ".join(answer.__k8slab_notes__)) == ["default/cache"]
+    assert re.findall(r"default/[\w-]+", " ".join(answer._answer_notes)) == ["default/cache"]
 
 
 @pytest.mark.parametrize(("minimum", "numbers"), [(3, ["3", "2"]), (4, ["4", "3"])])

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import k8slab
 from k8slab import policies
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Policy

@@ -10,7 +10,7 @@ from hypothesis import seed as begun_at
 from hypothesis import strategies as st
 
 from k8slab import Cluster, Workload, label, policies, score_plugin
-from k8slab.domain.columns import Names, NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import Names, NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.kernels.scheduling import group_placement

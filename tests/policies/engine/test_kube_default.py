@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from k8slab import policies
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions, Policy

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from k8slab import Cluster, DefaultPreemption, Policy, Workload, policies, schedule
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions
 from k8slab.policies.engine import preemption

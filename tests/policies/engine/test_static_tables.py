@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes

@@ -7,9 +7,9 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.columns import Taint, Toleration
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.columns import Taint, Toleration
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.errors import PluginError
 from k8slab.policies import policy
 from k8slab.policies.incremental import scan_cache

@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 
 import k8slab
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 
 
 @k8slab.node_score(spot=k8slab.label("spot") == "true", watts=k8slab.array("watts", missing=250.0))

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.errors import InputWarning, PluginError, UnknownName
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.policies.node_plugins.lifetimes import ESTIMATE_LABEL, remaining_times

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.simulation.runtime.engine import new_world

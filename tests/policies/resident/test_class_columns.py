@@ -1,7 +1,7 @@
 """The arrays of the resident pod classes grow together."""
 
 import k8slab
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.policies.resident.pod_classes import ResidentClasses
 
 

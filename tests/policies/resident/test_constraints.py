@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, PodSpec, PodTerm
-from k8slab.domain.selectors import NAMESPACE
+from k8slab.domain.cluster.api_objects import ApiObjects
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, HostPort, PodSpec, PodTerm
+from k8slab.domain.cluster.selectors import NAMESPACE
 from k8slab.policies.plugins import InterPodAffinity
 from k8slab.policies.resident.constraints import ClassConstraints
 from k8slab.policies.resident.layouts import EACH_NODE, LayoutRule

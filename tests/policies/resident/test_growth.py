@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, ZONE, HostPort, Requirement
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PLAIN, ZONE, HostPort, Requirement
 from k8slab.policies import plugins
 from k8slab.policies.resident import static_rows, topology
 from k8slab.policies.resident.cache import TableCache, has_kernels

@@ -5,8 +5,8 @@ import random
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, Requirement
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, HostPort, Requirement
 from k8slab.policies.resident.tables import ResidentTables
 from k8slab.simulation.runtime.checkpoint import Checkpoint
 from tests.support.scheduling.small_states import add_pod, spread, state_of, term

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import Requirement
+from k8slab.domain.cluster.selectors import NAMESPACE, SelectorIndex, selects
 from k8slab.domain.disruption.budgets import BudgetSpec
-from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.selectors import NAMESPACE, SelectorIndex, selects
 from k8slab.policies.selection.classes import RowsByCode, SelectorClasses, number_distinct_rows
 from k8slab.policies.selection.counters import ClassPlacements, DomainCounter, Layout
 from k8slab.state import ClusterState

@@ -3,8 +3,8 @@
 import numpy as np
 
 import k8slab
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec, Requirement, SpreadConstraint
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec, Requirement, SpreadConstraint
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.state import ClusterState

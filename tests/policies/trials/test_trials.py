@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from k8slab.domain.pod_spec import HOSTNAME, HostPort
+from k8slab.domain.cluster.pod_spec import HOSTNAME, HostPort
 from k8slab.policies import policy
 from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.resident import topology

@@ -5,9 +5,9 @@ from contextlib import nullcontext
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on_new_nodes
 from k8slab.policies.trials.placement import TrialPlacement

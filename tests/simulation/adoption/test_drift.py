@@ -2,7 +2,7 @@
 
 import pytest
 
-from k8slab.domain.pod_spec import Requirement
+from k8slab.domain.cluster.pod_spec import Requirement
 from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
 from tests.support.kubernetes.parsed import api_object
 

@@ -6,10 +6,10 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
-from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.pod_spec import HostPort, PodSpec
 from k8slab.domain.kueue.config import PRIORITY_LABEL
-from k8slab.domain.pod_spec import HostPort, PodSpec
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import changes
 from tests.support.kueue.manifests import group, kueue_object, team

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.state_codes import CORDONED
+from k8slab.domain.cluster.state_codes import CORDONED
 from tests.support.simulation.custom_controllers import Script, wait
 
 MACHINE = sim.InstanceType(name="m8", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=0.4)

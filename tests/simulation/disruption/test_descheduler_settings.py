@@ -2,8 +2,8 @@
 
 import pytest
 
+from k8slab.domain.cluster.pod_spec import Requirement
 from k8slab.domain.disruption.descheduler_policy import Protections
-from k8slab.domain.pod_spec import Requirement
 from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import Descheduler
 from k8slab.simulation.disruption.descheduler_policy import read_policy

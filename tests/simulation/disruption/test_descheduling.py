@@ -6,7 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import k8slab
-from k8slab.domain.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.columns import Codes, Taint, Toleration
+from k8slab.domain.cluster.pod_spec import ZONE, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.disruption.descheduling import (
     EvictablePod,
     NodeUsage,
@@ -18,7 +19,6 @@ from k8slab.domain.disruption.descheduling import (
     spread_evictions,
 )
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.pod_spec import ZONE, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import Deployment, Descheduler
 from k8slab.simulation.health.faults import ListedFailures

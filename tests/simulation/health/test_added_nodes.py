@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS as S

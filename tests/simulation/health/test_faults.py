@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.health.fault_times import (
     DOWN,

@@ -4,7 +4,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.cluster.job_columns import GANG
 from k8slab.errors import InputError, InputWarning
 from tests.support.simulation.jobs import ZONE, assert_no_partial_gang_or_overcommit, job, nodes, run, starts, trace
 

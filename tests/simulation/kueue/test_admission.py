@@ -14,9 +14,9 @@ from k8slab import Kueue
 from k8slab import simulation as sim
 from k8slab.cli import app
 from k8slab.datasets import load_trace
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import PodSpec
 from k8slab.domain.kueue.config import FAIR_STRATEGIES
-from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, InputWarning
 from k8slab.kernels._numba.argument_types import describe
 from k8slab.kernels.jobs import queue_loop
@@ -245,7 +245,7 @@ def test_replay_compares_configurations_and_can_be_loaded(tmp_path, monkeypatch)
     assert ["waits for quota" in text for text in output["explanations"]] == [True, False]
     report = (tmp_path / "replay" / "report.html").read_text()
     assert "InCohortReclamation" in report
-    assert k8slab.load("replay").__k8slab_report__() == report
+    assert k8slab.load("replay")._report_html() == report
 
 
 @pytest.mark.long

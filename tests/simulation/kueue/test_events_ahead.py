@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.kernels.jobs.loop_state import ARRIVED, TIMERS
 from k8slab.simulation.kueue.fast_forward import _has_events_ahead
 

@@ -12,12 +12,12 @@ import k8slab
 from k8slab.analysis.node_autoscaling.node_frames import _mean_count
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as Loop
 from k8slab.application.runtime.calendar import Calendar
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
 from k8slab.domain.instants import SECOND_NS as S
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
-from k8slab.domain.pod_spec import HOSTNAME, Owner, PodSpec, PodTerm, Requirement
-from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import (

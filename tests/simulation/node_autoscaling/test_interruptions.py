@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.experiments.runtime.scenario import parse_scenario
 from k8slab.simulation.node_autoscaling.interruptions import SpotInterrupter

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.runtime.calendar import Calendar
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import (

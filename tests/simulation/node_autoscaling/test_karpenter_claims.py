@@ -4,7 +4,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.errors import InputError
 
 TYPE, CAPACITY_TYPE = "node.kubernetes.io/instance-type", "karpenter.sh/capacity-type"

@@ -10,7 +10,7 @@ from k8slab import Simulation
 from k8slab import simulation as sim
 from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from tests.support.strategies import at_least
 
 TYPES = [

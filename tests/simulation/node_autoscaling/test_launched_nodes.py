@@ -2,7 +2,7 @@
 
 import pytest
 
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.errors import InputWarning
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import InstanceCatalogue

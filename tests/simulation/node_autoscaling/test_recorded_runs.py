@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 import k8slab
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.simulation import ClusterAutoscaler, InstanceType, NodeGroup
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from tests.support.paths import ROOT

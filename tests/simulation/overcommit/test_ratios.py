@@ -13,7 +13,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.frames import check_frame
-from k8slab.domain.overcommit import offered, physical_size
+from k8slab.domain.cluster.overcommit import offered, physical_size
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import parse_scenario
 from k8slab.infrastructure import SqlStorage

@@ -120,7 +120,7 @@ def test_malformed_label_is_an_input_error():
 def test_template_that_was_stored_without_the_labels_starts_no_rollout(monkeypatch):
     with k8slab.KubernetesOrchestrator(clock=VirtualClock()) as service:
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr("k8slab.coordination.manifests.running_labels", lambda *_: {})
+            earlier_release.setattr("k8slab.orchestrator.manifests.running_labels", lambda *_: {})
             service.apply(web(INIT)[1])
         assert service.apply(web(INIT)[1]) == {"Deployment/web": "unchanged"}
         assert service.apply(web({})[1]) == {"Deployment/web": "configured"}

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from k8slab import raft
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import Store

@@ -55,7 +55,7 @@ def test_unsound_variant_is_found_and_shrunk(undrawn):
     assert len(short.schedule.actions) < len(run.schedule.actions) / 2
     soak = raft.soak_raft(1, seed=run.schedule.seed, protocol=VotesForAll, workers=1)
     assert soak.violations[0].shortest == tuple(map(str, short.schedule.actions))
-    assert all("the variant VotesForAll" in result.__k8slab_report__() for result in (short, soak))
+    assert all("the variant VotesForAll" in result._report_html() for result in (short, soak))
     command = ["raft", "soak", "-n", "1", "--seed", str(run.schedule.seed), "--protocol", f"{__file__}:VotesForAll"]
     assert run.violation.rule in CliRunner().invoke(app, command).output
 

@@ -10,7 +10,7 @@ import pytest
 from k8slab import Cluster, Simulation, Workload, policy_names
 from k8slab import simulation as sim
 from k8slab.application.runtime import calendar
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import InputError
 
 SMALL = {"cpu": "500m", "memory": "256Mi"}

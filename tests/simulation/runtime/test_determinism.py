@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from k8slab import Cluster, Simulation, Workload
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.health.detectors import PhiAccrual
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind

@@ -15,12 +15,12 @@ from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.resident import cache
 from k8slab.policies.trials.compiled import CompiledTrial

@@ -5,9 +5,9 @@ import pytest
 
 from k8slab import Cluster, ClusterState, Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import SLICING_LABEL, SLICINGS
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.devices import SLICING_LABEL, SLICINGS
+from k8slab.domain.cluster.resources import ResourceSchema
 from k8slab.infrastructure import VirtualClock
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.state import EVENT_TYPES

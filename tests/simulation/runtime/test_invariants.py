@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from k8slab.datasets import Cluster, Workload
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES
 from k8slab.policies import policy

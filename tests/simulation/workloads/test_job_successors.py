@@ -6,7 +6,7 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.domain.run_tables import TABLES
+from k8slab.domain.metrics.run_tables import TABLES
 from k8slab.policies.incremental.placer import Placer
 
 DURATIONS = [

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.columns import Codes
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
+from k8slab.domain.cluster.columns import Codes
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.errors import InputError
 from k8slab.policies import policy
 from k8slab.simulation import DaemonSet, Deployment, HorizontalAutoscaler, Job, ListedFailures, Load

@@ -1,6 +1,6 @@
 """Builders for storage and device objects that an API server accepts, and random claims that use them."""
 
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 
 INSTANCE_TYPE = "node.kubernetes.io/instance-type"
 DISK, GPU = "disk.example.com", "gpu.example.com"

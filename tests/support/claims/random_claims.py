@@ -3,7 +3,7 @@
 import random
 
 import k8slab
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from tests.support.claims import builders as make
 
 _BETA_ZONE, _REGION = "failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/region"

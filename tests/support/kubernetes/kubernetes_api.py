@@ -8,7 +8,7 @@ from itertools import count
 from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.live.cache import ClusterCache
-from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.ports.object_store import ObjectKey, StoredObject
 from k8slab.infrastructure import WallClock
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from k8slab.policies import as_policy

@@ -6,8 +6,8 @@ from copy import deepcopy
 from dataclasses import replace
 
 from k8slab import AutoScalingConfig, Cluster, KubernetesOrchestrator, NodeState
-from k8slab.domain.object_store import StoreError
-from k8slab.domain.silent_nodes import RETURNS_AS
+from k8slab.domain.cluster.silent_nodes import RETURNS_AS
+from k8slab.domain.ports.object_store import StoreError
 from k8slab.infrastructure import LocalNetwork, ReportedHealth, SqliteLogStore, SqlStorage, VirtualClock
 from k8slab.simulation import Namespace, Quota
 

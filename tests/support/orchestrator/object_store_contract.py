@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from k8slab.domain.object_store import Bind, Create, Delete, ObjectKey, Update, VersionConflict
+from k8slab.domain.ports.object_store import Bind, Create, Delete, ObjectKey, Update, VersionConflict
 
 
 def pod(key, **labels):

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 
 lazy import redis
 
-from k8slab.domain.object_store import StoreUnavailable
+from k8slab.domain.ports.object_store import StoreUnavailable
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.infrastructure import RedisConsensus
 from tests.support.servers.databases import SentinelGroup

@@ -14,9 +14,10 @@ from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 
-from k8slab import KubernetesOrchestrator, facade
+from k8slab import KubernetesOrchestrator
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.infrastructure import SqliteLogStore, ZmqNetwork
+from k8slab.orchestrator import facade
 from tests.support.orchestrator.orchestrators import NAMES, pod
 from tests.support.paths import ROOT
 from tests.support.raft import histories

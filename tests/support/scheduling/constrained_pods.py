@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from k8slab import Cluster, Workload, policies
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import Decisions, Policy
 from tests.support.scheduling.scenarios import HOSTNAME, REQUIRED, ZONE

@@ -5,11 +5,20 @@ from dataclasses import replace
 import numpy as np
 
 import k8slab
-from k8slab.domain.api_objects import ApiObjects, Service
-from k8slab.domain.columns import Codes, Taint
-from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, Adjustment, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
-from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.domain.cluster.api_objects import ApiObjects, Service
+from k8slab.domain.cluster.columns import Codes, Taint
+from k8slab.domain.cluster.devices import MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.cluster.pod_spec import (
+    HOSTNAME,
+    ZONE,
+    Adjustment,
+    HostPort,
+    PodSpec,
+    PodTerm,
+    Requirement,
+    SpreadConstraint,
+)
+from k8slab.domain.cluster.resources import GPU, ResourceSchema
 from k8slab.policies import Policy, gpu_policy_names, plugins, policy
 from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.incremental.service import PlacementService

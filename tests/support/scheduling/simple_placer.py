@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,

@@ -1,6 +1,6 @@
 """Predicates on the taints of generated nodes."""
 
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
 
 
 def has_prefer_no_schedule(nodes: NodeColumns) -> bool:

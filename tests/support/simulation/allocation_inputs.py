@@ -8,7 +8,7 @@ import pandas as pd
 
 import k8slab
 from k8slab.application.jobs.allocating.allocation_capacity import NodeCapacity
-from k8slab.domain.devices import MODEL_LABELS
+from k8slab.domain.cluster.devices import MODEL_LABELS
 
 
 @dataclass(eq=False)

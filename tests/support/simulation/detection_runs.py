@@ -3,10 +3,10 @@
 import numpy as np
 
 from k8slab.datasets.cluster import Cluster
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.cluster.columns import Codes, Names
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import ZONE
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.health.specs import Health

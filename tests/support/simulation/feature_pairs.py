@@ -8,10 +8,10 @@ import numpy as np
 
 from k8slab import Cluster, Kueue, Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.job_columns import GANG, MIN_COUNT_LABEL
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
-from k8slab.domain.pod_spec import ZONE
 from k8slab.state import EVENT_TYPES
 from tests.support.claims.claim_manifests import DRIVER, manifest
 from tests.support.gpus.gpu_checker import check_journal

@@ -7,9 +7,9 @@ import numpy as np
 import pandas as pd
 
 import k8slab
-from k8slab.domain.columns import NEVER, Codes
-from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB, TOPOLOGY_KEY, WORKFLOW
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.job_columns import DEPENDS_ON, GANG, JOB, TOPOLOGY_KEY, WORKFLOW
+from k8slab.domain.cluster.resources import ResourceSchema
 
 ZONE = "topology.kubernetes.io/zone"
 GIB = 2**30

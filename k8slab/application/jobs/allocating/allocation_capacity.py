@@ -20,10 +20,10 @@ from k8slab.application.jobs.allocating.bids import Bid
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Room, nodes_with_labels
 from k8slab.application.jobs.tracker import WaitingJob
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.devices import MILLI_PER_GPU, MODEL_LABELS
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 lazy from k8slab.application.jobs.scheduling_pass import QueueParts
 lazy from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds

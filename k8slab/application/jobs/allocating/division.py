@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from k8slab import kernels
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room, Staying
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
 lazy from k8slab.application.jobs.active_job import ActiveJob
 lazy from k8slab.application.jobs.allocating.allocation_capacity import Capacity

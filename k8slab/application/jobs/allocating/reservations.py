@@ -13,7 +13,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.ports import StateReadPort
 from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 lazy from k8slab.application.jobs.allocating.allocation_capacity import Capacity

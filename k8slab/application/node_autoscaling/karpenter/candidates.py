@@ -20,13 +20,13 @@ from k8slab.application.node_autoscaling.karpenter.pools import WHEN_EMPTY, Offe
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER, with_room
+from k8slab.domain.cluster.columns import NEVER, with_room
+from k8slab.domain.cluster.reservations import move_reservations
+from k8slab.domain.cluster.state_codes import NODE_ADDED_EVENT
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, allowed_disruptions
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.reservations import move_reservations
-from k8slab.domain.state_codes import NODE_ADDED_EVENT
 
 # Pod events that restart a node's consolidate_after timer.
 _POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.policies.plugins import Filter, InterPodAffinity, PodTopologySpread
 from k8slab.policies.selection.counters import DomainCounter, Layout
 from k8slab.policies.snapshot import NodeTrial, SchedulingSnapshot

@@ -38,12 +38,12 @@ from k8slab.application.node_autoscaling.karpenter.termination import NodeTermin
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.karpenter.batching import BATCH_IDLE_NS, BATCH_MAX_NS, BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.resources import PODS
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import NO_BATCH_WINDOW, NO_SCANS, BatchingWindow, ScanSchedule
 from k8slab.policies.engine.compiled import is_uncached_filter, with_cached_plugins

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import Decision, Filter

@@ -8,8 +8,8 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.index import INSTANCE_TYPE, ClaimIndex
+from k8slab.domain.cluster.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.kernels.node_autoscaling.node_claims_columns import OWN_VALUE
 from k8slab.policies.resident.layouts import EACH_NODE
 from k8slab.policies.selection.specs import cached_by_identity

@@ -9,9 +9,9 @@ from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.pod_spec import ZONE
 
 # How long a rejected option stays unavailable, and how long a launched node may take to join.
 UNAVAILABLE_NS: Final = 180 * SECOND_NS

@@ -13,10 +13,10 @@ from k8slab import kernels
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import with_room
+from k8slab.domain.cluster.columns import with_room
+from k8slab.domain.cluster.reservations import requested_or_reserved
+from k8slab.domain.cluster.state_codes import READY
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.reservations import requested_or_reserved
-from k8slab.domain.state_codes import READY
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes
 
 

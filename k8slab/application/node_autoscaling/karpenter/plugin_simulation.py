@@ -32,8 +32,8 @@ from k8slab.application.node_autoscaling.karpenter.preferences import PodPrefere
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import has_claims
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.devices import device_requests
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.node_autoscaling.node_template import template_columns, with_node_name, with_templates
 from k8slab.domain.ports import ClusterStatePort

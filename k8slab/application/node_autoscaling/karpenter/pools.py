@@ -15,7 +15,7 @@ import numpy.typing as npt
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.index import INSTANCE_TYPE
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.cluster.columns import NEVER, Codes
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import SPOT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K

@@ -6,12 +6,12 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns, Tolerations
+from k8slab.domain.cluster.columns import Codes, NodeColumns, Tolerations
+from k8slab.domain.cluster.pod_spec import NodeTerm
+from k8slab.domain.cluster.selectors import node_term_mask
+from k8slab.domain.cluster.taints import soft_tainted_nodes
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
-from k8slab.domain.pod_spec import NodeTerm
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.selectors import node_term_mask
-from k8slab.domain.taints import soft_tainted_nodes
 
 
 class NodeRequirements(NamedTuple):

@@ -14,9 +14,9 @@ from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.application.node_autoscaling.karpenter.simulation import NodeClaim
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
+from k8slab.domain.metrics.run_tables import emit_event, emit_node_scaling
 from k8slab.domain.node_autoscaling.karpenter.loops import LOOP_EVENT, LoopDetector
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
-from k8slab.domain.run_tables import emit_event, emit_node_scaling
 
 
 class DecisionRecorder:

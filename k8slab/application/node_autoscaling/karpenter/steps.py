@@ -6,7 +6,7 @@ from k8slab.application.node_autoscaling.karpenter.domains import keys_of
 from k8slab.application.node_autoscaling.karpenter.preferences import NodeRequirements, PodPreferences, matching_nodes
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import has_claims
-from k8slab.domain.columns import NodeColumns, with_room
+from k8slab.domain.cluster.columns import NodeColumns, with_room
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.node_autoscaling.node_claims_columns import RelaxationSteps

@@ -23,12 +23,12 @@ from k8slab.application.node_autoscaling.karpenter.pods import TAINT, Disruption
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.disruption.descheduler_policy import SYSTEM_CRITICAL
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.resources import PODS
 
 _CORDON_OWNER: Final = "karpenter"
 POLL_NS: Final = 5 * SECOND_NS

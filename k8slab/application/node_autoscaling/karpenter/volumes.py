@@ -12,7 +12,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.subjects import ClaimingPod
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_node_name, with_templates
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Filter

@@ -14,9 +14,9 @@ from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import ClaimObjects
 from k8slab.domain.claims.subjects import ClaimingPod
-from k8slab.domain.columns import Codes, Toleration
-from k8slab.domain.pod_spec import DeviceUse, MatchAttribute, PodSpec, VolumeUse
-from k8slab.domain.taints import any_untolerated
+from k8slab.domain.cluster.columns import Codes, Toleration
+from k8slab.domain.cluster.pod_spec import DeviceUse, MatchAttribute, PodSpec, VolumeUse
+from k8slab.domain.cluster.taints import any_untolerated
 
 
 def report_missing_objects(pods: Iterable[ApiObject], objects: ClaimObjects, report: Report) -> None:

@@ -2,7 +2,6 @@
 
 from k8slab.datasets.kubernetes.claims.pods import milli_amount, milli_amounts
 from k8slab.datasets.kubernetes.fields import Fields
-from k8slab.domain.api_parsing import parse_node_terms
 from k8slab.domain.claims.objects import (
     Allocation,
     Attribute,
@@ -13,7 +12,8 @@ from k8slab.domain.claims.objects import (
     DeviceTaintRule,
     Share,
 )
-from k8slab.domain.pod_spec import DeviceAmounts, NodeTerms
+from k8slab.domain.cluster.api_parsing import parse_node_terms
+from k8slab.domain.cluster.pod_spec import DeviceAmounts, NodeTerms
 from k8slab.limits import MAX_INT64
 
 

@@ -17,7 +17,6 @@ from k8slab.datasets.kubernetes.claims.pods import (
 )
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.domain.api_parsing import parse_node_terms, parse_selector
 from k8slab.domain.claims.index import INSTANCE_TYPE
 from k8slab.domain.claims.objects import (
     NO_CLAIM_OBJECTS,
@@ -30,7 +29,8 @@ from k8slab.domain.claims.objects import (
     Volume,
     VolumeClaim,
 )
-from k8slab.domain.pod_spec import ZONE, DeviceClaimSpec, NodeTerm, NodeTerms, Requirement, Selector
+from k8slab.domain.cluster.api_parsing import parse_node_terms, parse_selector
+from k8slab.domain.cluster.pod_spec import ZONE, DeviceClaimSpec, NodeTerm, NodeTerms, Requirement, Selector
 from k8slab.limits import MAX_INT64
 
 _DEFAULT_CLASS: Final = (

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object, once_per_object
 from k8slab.datasets.kubernetes.requests import pod_total
-from k8slab.domain.api_parsing import parse_selector
-from k8slab.domain.pod_spec import (
+from k8slab.domain.cluster.api_parsing import parse_selector
+from k8slab.domain.cluster.pod_spec import (
     POD_NAME,
     DeviceAmounts,
     DeviceClaimSpec,

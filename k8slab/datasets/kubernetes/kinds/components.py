@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from k8slab.domain.node_autoscaling.cluster_autoscaler.flags import Flags, parse_flags
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 
 AUTOSCALER: Final = "cluster-autoscaler"
 DESCHEDULER: Final = "descheduler"

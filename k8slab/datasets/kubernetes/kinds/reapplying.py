@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, is_object
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, last_applied, merged
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 
 # The labels and annotations in which deployment tools and controllers keep their own records.
 BOOKKEEPING_KEYS: Final = (

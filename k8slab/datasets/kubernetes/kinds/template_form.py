@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
-from k8slab.domain.pod_spec import default_pull_policy
+from k8slab.domain.cluster.pod_spec import default_pull_policy
 from k8slab.errors import InputError
 from k8slab.units import parse_quantity
 

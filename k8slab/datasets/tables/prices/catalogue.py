@@ -11,9 +11,9 @@ from k8slab.datasets.tables.prices import price_lists
 from k8slab.datasets.tables.prices.price_lists import Row
 from k8slab.datasets.tables.prices.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
+from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
+from k8slab.domain.cluster.resources import CPU, MEMORY, unit_of
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
-from k8slab.domain.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import joined, parse_quantity
 

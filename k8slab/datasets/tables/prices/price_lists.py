@@ -9,8 +9,8 @@ from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, squash
 from k8slab.datasets.tables.prices.optional_cells import skip_unreadable
 from k8slab.datasets.tables.prices.spot_column import merged_spot_prices
 from k8slab.datasets.tables.table import Table
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.units import counted, shortened
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from k8slab.domain.columns import Taint, Toleration, Tolerations
+from k8slab.domain.cluster.columns import Taint, Toleration, Tolerations
 from k8slab.domain.health.node_lifecycle.node_taints import NOT_READY, UNREACHABLE
 from k8slab.domain.instants import SECOND_NS
 

@@ -5,9 +5,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.resources import MEMORY
 
 # The labels that never make two groups differ.
 IGNORED_LABELS: Final = frozenset({

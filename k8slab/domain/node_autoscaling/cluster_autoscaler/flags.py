@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.cluster.api_parsing import expect_list
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
 from k8slab.errors import InputError
 from k8slab.units import configured_duration_ns

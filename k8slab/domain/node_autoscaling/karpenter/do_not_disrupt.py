@@ -1,6 +1,6 @@
 """The value of a pod's karpenter.sh/do-not-disrupt annotation. Follows pkg/utils/pod/scheduling.go."""
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import QuantityError
 from k8slab.units import configured_duration_ns
 

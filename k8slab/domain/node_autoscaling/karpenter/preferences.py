@@ -5,9 +5,9 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
-from k8slab.domain.columns import Taints
-from k8slab.domain.pod_spec import PLAIN, NodeTerm, PodSpec, SpreadConstraint
-from k8slab.domain.taints import soft_taints
+from k8slab.domain.cluster.columns import Taints
+from k8slab.domain.cluster.pod_spec import PLAIN, NodeTerm, PodSpec, SpreadConstraint
+from k8slab.domain.cluster.taints import soft_taints
 
 
 class RelaxationPolicy(NamedTuple):
@@ -51,7 +51,7 @@ def relaxations(spec: PodSpec, relaxation: RelaxationPolicy) -> tuple[Relaxation
     Only the first remaining required node term and the first remaining preferred one apply, because alternatives such
     as "zone a, or else zone b" cannot hold together.
 
-    >>> from k8slab.domain.pod_spec import Requirement
+    >>> from k8slab.domain.cluster.pod_spec import Requirement
     >>> a, b = (NodeTerm((Requirement("zone", "In", (zone,)),)) for zone in "ab")
     >>> steps = relaxations(PodSpec(node_preferred=((1, a), (9, b))), RelaxationPolicy(True, taints=False))
     >>> [step.terms for step in steps] == [(b,), (a,), ()]

@@ -10,10 +10,10 @@ import pandas as pd
 from k8slab.analysis.explain.causes import Cause
 from k8slab.analysis.explain.fit import Demand, Fit
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import PodColumns
-from k8slab.domain.job_columns import TOPOLOGY_KEY
-from k8slab.domain.resources import is_gpu
-from k8slab.domain.taints import any_untolerated
+from k8slab.domain.cluster.columns import PodColumns
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.resources import is_gpu
+from k8slab.domain.cluster.taints import any_untolerated
 from k8slab.simulation.changes.constraints import Constraint, relaxed_spec
 from k8slab.simulation.changes.nodes import STATE_TAINTS
 lazy from k8slab.analysis.explain.diagnosis import Diagnosis

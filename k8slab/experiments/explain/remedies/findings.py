@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 lazy import pandas as pd
 
 from k8slab.analysis.explain.causes import Cause
+from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import PODS
 from k8slab.experiments.explain.remedies.chance import NEGLIGIBLE_PERCENT, SeedCheck, Spread
 from k8slab.experiments.explain.remedies.change import Change
 from k8slab.experiments.explain.remedies.subject import Outcome, Subject

@@ -14,9 +14,9 @@ import numpy as np
 
 from k8slab.datasets import Cluster
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.config import KueueConfig
-from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.experiments.explain.remedies.change import Change
 from k8slab.experiments.explain.remedies.evidence import Evidence
 from k8slab.experiments.kueue.replay_inputs import QUOTA_POOL_SOURCE

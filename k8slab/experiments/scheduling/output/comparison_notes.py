@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
-from k8slab.analysis.latex import TextTable
+from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.table import means_table
 from k8slab.experiments.scheduling.output.metric_text import label_of, number

@@ -11,8 +11,8 @@ from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.records import record_of
-from k8slab.domain.directions import LOWER
-from k8slab.domain.study_metrics import NODE_COUNTS
+from k8slab.domain.metrics.directions import LOWER
+from k8slab.domain.metrics.study_metrics import NODE_COUNTS
 from k8slab.errors import UnknownName
 from k8slab.experiments.scheduling.output.metric_text import number
 lazy from k8slab.experiments.bin_packing.placement_bounds import Bound

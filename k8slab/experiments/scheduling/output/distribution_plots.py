@@ -10,7 +10,7 @@ from matplotlib.axes import Axes
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.utilization import stranded, utilization
-from k8slab.domain.resources import PODS
+from k8slab.domain.cluster.resources import PODS
 lazy from k8slab.experiments.scheduling.placement import Placement
 
 # By measure: the function that gives its frame, the title, and the label of the axis.

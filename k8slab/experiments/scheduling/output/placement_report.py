@@ -6,9 +6,9 @@ from typing import Final
 import pandas as pd
 
 from k8slab.analysis import style
-from k8slab.analysis.latex import TextTable
-from k8slab.analysis.page import Image, Section, embed_plot, report_page, section
-from k8slab.domain.job_columns import ignored_job_columns
+from k8slab.analysis.reports.latex import TextTable
+from k8slab.analysis.reports.page import Image, Section, embed_plot, report_page, section
+from k8slab.domain.cluster.job_columns import ignored_job_columns
 from k8slab.experiments.methods import placement_methods
 from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import counted

@@ -1,7 +1,7 @@
 """The plots of placements and comparisons, as `result.plot` offers them."""
 
-from k8slab.analysis.overlays import shares_axes
-from k8slab.analysis.plot_namespace import PlotNamespace, bind
+from k8slab.analysis.plotting.overlays import shares_axes
+from k8slab.analysis.plotting.plot_namespace import PlotNamespace, bind
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.scheduling.output.comparison_plots import (
     allocation_curve,

@@ -10,7 +10,7 @@ from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.methods.paragraphs import paragraph
-from k8slab.analysis.page import Section, folded, inputs_section, section
+from k8slab.analysis.reports.page import Section, folded, inputs_section, section
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.question import study_of

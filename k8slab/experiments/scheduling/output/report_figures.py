@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from k8slab.analysis import style
-from k8slab.analysis.page import Draw, embed_plot, folded, section
+from k8slab.analysis.reports.page import Draw, embed_plot, folded, section
 from k8slab.experiments.scheduling.output.comparison_plots import (
     allocation_curve,
     allocation_panels,

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from k8slab.domain.metric import Metric
+from k8slab.domain.metrics.metric import Metric
 from k8slab.policies.batch import batch_of
 from k8slab.units import joined
 lazy from k8slab.experiments.scheduling.comparison import Comparison

@@ -24,8 +24,8 @@ from k8slab.operations.plans.commands.steps import DRAIN as DRAIN
 from k8slab.operations.plans.commands.steps import LEAST_MINUTES, Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined, shortened
-lazy from k8slab.analysis.plans.plots import plot_nodes
-lazy from k8slab.analysis.plans.report import notebook_view, render
+lazy from k8slab.operations.plans.output.plots import plot_nodes
+lazy from k8slab.operations.plans.output.report import notebook_view, render
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
@@ -244,7 +244,7 @@ class Plan(Answer):
         return " ".join(self.headline_lines)
 
     @property
-    def __k8slab_notes__(self) -> list[str]:
+    def _answer_notes(self) -> list[str]:
         return self.notes
 
     @property
@@ -308,7 +308,7 @@ class Plan(Answer):
             document["with_current_requests"] = self.with_current_requests.summary
         return document
 
-    def __k8slab_report__(self) -> str:
+    def _report_html(self) -> str:
         return render(self)
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 import numpy as np
 
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.what_if.findings.readiness import Readiness
 from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod, pods_of

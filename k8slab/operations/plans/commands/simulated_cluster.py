@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
 from k8slab.domain.ports.state import is_terminating
 from k8slab.experiments.progress import ProgressBar
 from k8slab.operations.plans.answers.disruptions import Disruptions

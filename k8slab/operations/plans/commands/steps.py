@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from string import Template
 from typing import Any, Final, NamedTuple, Protocol
 
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.operations.plans.commands.shell import command, comment_lines, filled, quoted
 lazy from k8slab.operations.plans.commands.simulated_cluster import SimulatedCluster

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.commands.rehearsal import Rehearsal
 from k8slab.operations.plans.commands.steps import Matching

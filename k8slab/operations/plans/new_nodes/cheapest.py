@@ -27,8 +27,8 @@ import pandas as pd
 from scipy.optimize import LinearConstraint
 
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.cluster.resources import is_extended
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import is_extended
 from k8slab.errors import InputError
 from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Model, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for

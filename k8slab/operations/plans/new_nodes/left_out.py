@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.domain.pod_spec import PodSpec
-from k8slab.domain.resources import is_extended
-from k8slab.domain.selectors import node_value_matches
+from k8slab.domain.cluster.pod_spec import PodSpec
+from k8slab.domain.cluster.resources import is_extended
+from k8slab.domain.cluster.selectors import node_value_matches
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.effort import Effort

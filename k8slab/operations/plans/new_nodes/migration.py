@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.commands.rehearsal import rehearse

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import ZONE
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.new_nodes.node_kinds import Offer, devices_of

@@ -14,11 +14,11 @@ import numpy as np
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.arrays import Mask
 from k8slab.domain.claims.subjects import label_keys
-from k8slab.domain.plausible_amounts import from_manifest
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
-from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, is_extended
-from k8slab.domain.selectors import node_value_matches
-from k8slab.domain.spot import is_spot
+from k8slab.domain.cluster.plausible_amounts import from_manifest
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE, PodSpec
+from k8slab.domain.cluster.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, is_extended
+from k8slab.domain.cluster.selectors import node_value_matches
+from k8slab.domain.cluster.spot import is_spot
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.new_nodes import attached_copy, lasting_taints, node_copy

@@ -14,8 +14,8 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.columns import Codes, Names, NodeColumns, PlacedPods
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.operations.plans.limits import nodes_left_alone
 from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds, Offer, node_objects
 from k8slab.operations.plans.same_platform import Needs, with_needs

@@ -5,9 +5,9 @@ from typing import Final
 import numpy as np
 import pandas as pd
 
+from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.domain.cluster.running_requests import running_requests
 from k8slab.domain.instants import DAY_NS, SECOND_NS
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.running_requests import running_requests
 from k8slab.operations.plans.sizing.replay import adopt_for_replay, replay_inputs
 from k8slab.operations.plans.sizing.rule import UNITS
 from k8slab.operations.what_if.evaluation import Baseline

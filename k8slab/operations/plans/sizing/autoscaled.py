@@ -7,9 +7,9 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import collected_warnings
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series
 from k8slab.operations.plans.sizing.patches import Targets, container_requests
 from k8slab.simulation.adoption.horizontal import Scalable

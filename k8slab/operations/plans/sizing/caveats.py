@@ -7,9 +7,9 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.requests import effective_requests, pod_total
+from k8slab.domain.cluster.plausible_amounts import IMPLAUSIBLE_SHARE
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import IMPLAUSIBLE_SHARE
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import Measurements
 from k8slab.operations.plans.sizing.patches import container_requests, resources_by_container
 from k8slab.operations.plans.sizing.rule import RESOURCES

@@ -4,7 +4,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.domain.arrays import Floats
-from k8slab.domain.resources import CPU
+from k8slab.domain.cluster.resources import CPU
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.runtime.world import World
 

@@ -13,8 +13,8 @@ import numpy as np
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pods import is_finished, owner_of
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import Measurements, Series
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.adoption.pod_owners import workloads_of_pods

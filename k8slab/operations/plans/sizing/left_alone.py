@@ -11,7 +11,7 @@ from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.datasets.kubernetes.templates import template_pod
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.errors import UnknownName
 from k8slab.operations.plans.sizing.history import measured_share
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series

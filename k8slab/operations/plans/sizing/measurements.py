@@ -13,10 +13,10 @@ import pandas as pd
 
 from k8slab.datasets.kubernetes.requests import pod_total
 from k8slab.datasets.tables.usage_samples import UsageSamples, read_usage_table
-from k8slab.domain.api_parsing import describe_type
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.cluster.api_parsing import describe_type
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, InputWarning
 from k8slab.files.data_frames import as_pandas
 from k8slab.operations.plans.sizing.assumed_usage import sampled

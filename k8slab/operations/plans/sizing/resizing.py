@@ -12,15 +12,14 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.what_if.text import FITS_NO_NODE
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar, pod_total
 from k8slab.domain.admission.limit_range import LimitRangeItem
 from k8slab.domain.arrays import Floats
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.operations.plans.commands.steps import Step
 from k8slab.operations.plans.settled import Settled
@@ -41,6 +40,7 @@ from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
 from k8slab.operations.removal.drain_blockers import BlockCause
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.output.text import FITS_NO_NODE
 from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload

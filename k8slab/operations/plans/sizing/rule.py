@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import Quantity, amount, format_amount
 from k8slab.validation import check_number

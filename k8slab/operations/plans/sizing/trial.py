@@ -14,9 +14,9 @@ import pandas as pd
 
 from k8slab.analysis.runtime.usage_notices import UsageReporter
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.domain.cluster.resources import CPU
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation

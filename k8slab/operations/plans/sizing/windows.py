@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import DAY_NS, SECOND_NS
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import Series
 from k8slab.operations.plans.sizing.replay import Window
 

@@ -16,7 +16,7 @@ from k8slab.datasets.kubernetes.kinds.template_form import canonical
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pruning import redact, template_identity
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.checks.applied_objects import REMOVED_VERSIONS
 

@@ -13,8 +13,8 @@ import pandas as pd
 
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.datasets.cluster import Cluster
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.columns import NodeColumns
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.operations.what_if.findings.kinds import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE
 from k8slab.operations.what_if.findings.table import Finding

@@ -5,7 +5,7 @@ from typing import Final
 from k8slab.datasets.kubernetes.fields import ExactAmounts, Fields
 from k8slab.datasets.kubernetes.requests import all_containers, container_total, desired_requests
 from k8slab.domain.admission.resource_lists import exceeded
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.cluster.resources import CPU, MEMORY
 
 # Before this minor version, the API server drops pod-level resources by default, without checking them.
 _POD_LEVEL_SINCE: Final = 34

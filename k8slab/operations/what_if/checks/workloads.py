@@ -19,9 +19,9 @@ from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.templates import template_pod, with_metadata
 from k8slab.datasets.kubernetes.tiny_amounts import report_tiny_limits, report_tiny_requests
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
-from k8slab.domain.api_parsing import parse_selector
-from k8slab.domain.pod_spec import Selector
-from k8slab.domain.selectors import selects
+from k8slab.domain.cluster.api_parsing import parse_selector
+from k8slab.domain.cluster.pod_spec import Selector
+from k8slab.domain.cluster.selectors import selects
 from k8slab.operations.what_if.checks.containers import missing_volume
 from k8slab.operations.what_if.checks.job_templates import is_allowed_update
 from k8slab.operations.what_if.checks.pod_security import unsafe_sysctls

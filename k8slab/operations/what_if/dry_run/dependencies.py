@@ -6,7 +6,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
-from k8slab.domain.object_store import Body, ObjectKey
+from k8slab.domain.ports.object_store import Body, ObjectKey
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
 from k8slab.operations.what_if.applying.manifest_files import Manifest
 

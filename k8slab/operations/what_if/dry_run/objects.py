@@ -15,7 +15,7 @@ from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.sources import SNAPSHOT_FORMAT
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
-from k8slab.domain.object_store import Body, ObjectKey
+from k8slab.domain.ports.object_store import Body, ObjectKey
 from k8slab.errors import InputError
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
 from k8slab.operations.what_if.applying.manifest_files import Manifest, Remark

@@ -13,7 +13,7 @@ from k8slab.datasets.kubernetes.pods import scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.selection import is_scheduled_by
 from k8slab.datasets.kubernetes.templates import owner_references, same_template, template_pod
-from k8slab.domain.object_store import Body, ObjectKey
+from k8slab.domain.ports.object_store import Body, ObjectKey
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
 from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.applying.manifest_files import PodResult, Remark

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.domain.object_store import ObjectKey
+from k8slab.domain.ports.object_store import ObjectKey
 from k8slab.experiments.progress import progress_bar
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
 from k8slab.operations.what_if.applying.manifest_files import Manifests

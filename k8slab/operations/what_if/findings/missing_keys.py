@@ -11,7 +11,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.key_references import REQUIRED_KEYS, KeyReference, required_keys, source_hash
 from k8slab.datasets.kubernetes.kinds.merging import last_applied
 from k8slab.datasets.kubernetes.kinds.reapplying import reapplied
-from k8slab.domain.object_store import Body
+from k8slab.domain.ports.object_store import Body
 from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.checks.applied_objects import is_tool_key
 from k8slab.operations.what_if.checks.components import changed_metadata_keys

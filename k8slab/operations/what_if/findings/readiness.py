@@ -7,9 +7,9 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.state_codes import BOUND_EVENT
 from k8slab.domain.ports import EVENT_TYPES
-from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.operations.what_if.outcomes import Pod
 from k8slab.operations.what_if.steady_state import SteadyState
 

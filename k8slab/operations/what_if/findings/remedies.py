@@ -16,8 +16,8 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.templates import template_pod
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.resources import unit_of
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.resources import unit_of
 from k8slab.experiments.progress import ProgressBar
 from k8slab.operations.what_if.applying.scalers import replicas_of
 from k8slab.operations.what_if.change import Change

@@ -15,7 +15,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds import components
 from k8slab.datasets.kubernetes.pods import is_finished
-from k8slab.domain.columns import Codes
+from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.node_autoscaling.cluster_autoscaler.flags import Flags
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL, MEMBER_LABEL
 from k8slab.errors import InputError

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.domain.pod_spec import Requirement
-from k8slab.domain.selectors import node_value_matches
+from k8slab.domain.cluster.pod_spec import Requirement
+from k8slab.domain.cluster.selectors import node_value_matches
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.provider_labels import is_provider_label
 from k8slab.units import duration_ns

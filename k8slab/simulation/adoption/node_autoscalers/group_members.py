@@ -13,9 +13,9 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
-from k8slab.domain.pod_spec import ZONE
 from k8slab.simulation.adoption.node_autoscalers.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import VIRTUAL_LABELS

@@ -10,11 +10,11 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.domain.columns import Taint
+from k8slab.domain.cluster.columns import Taint
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.state_codes import READY
+from k8slab.domain.cluster.taints import taint_text
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.state_codes import READY
-from k8slab.domain.taints import taint_text
 from k8slab.simulation.adoption.node_autoscalers.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.adoption.node_descriptions import as_quantities, node_type
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue

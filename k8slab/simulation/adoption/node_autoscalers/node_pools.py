@@ -17,13 +17,13 @@ from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE, D
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.cluster.columns import Codes, Taint
+from k8slab.domain.cluster.plausible_amounts import from_manifest, with_unit
+from k8slab.domain.cluster.pod_spec import ZONE, PodSpec, Requirement
+from k8slab.domain.cluster.selectors import node_value_matches
+from k8slab.domain.cluster.taints import EFFECTS, taint_text
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
-from k8slab.domain.plausible_amounts import from_manifest, with_unit
-from k8slab.domain.pod_spec import ZONE, PodSpec, Requirement
-from k8slab.domain.selectors import node_value_matches
-from k8slab.domain.taints import EFFECTS, taint_text
 from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
 from k8slab.simulation.adoption.node_autoscalers.node_claims import (
     drifted_by_provider,

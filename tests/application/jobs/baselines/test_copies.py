@@ -42,7 +42,7 @@ def test_baseline_uses_only_public_names(file):
 
 
 def test_private_names_are_found():
-    source = "from k8slab.domain.columns import NEVER\nself._own = self._capacity._sizes"
+    source = "from k8slab.domain.cluster.columns import NEVER\nself._own = self._capacity._sizes"
     assert private_uses(source) == ["NEVER", "_sizes"]
 
 

@@ -190,4 +190,4 @@ def test_printed_drain_of_a_mixed_cluster_fails_no_job(orders):
         cluster = k8slab.ClusterWhatIf(objects, seed=seed, progress=False)
         answer = cluster.change(cordon=plan.drainable, drain=plan.drainable, one_by_one=True)
         assert answer.ok
-        assert "Preempted" not in " ".join(answer.__k8slab_notes__)
+        assert "Preempted" not in " ".join(answer._answer_notes)

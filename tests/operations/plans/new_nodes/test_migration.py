@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from k8slab.analysis.what_if.text import sections
 from k8slab.operations.plans.new_nodes import spare_nodes
 from k8slab.operations.plans.new_nodes.migration import Migration
+from k8slab.operations.what_if.output.text import sections
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pandas as pd
 import pytest
 
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.cluster.job_columns import GANG
 from k8slab.errors import InputError
 from k8slab.operations.plans import make_room
 from k8slab.operations.plans.commands.steps import Evict, Matching

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.domain.pod_spec import ZONE, HostPort
+from k8slab.domain.cluster.pod_spec import ZONE, HostPort
 from k8slab.kernels.plans.packing import NEAR
 from k8slab.operations.plans.bounds import cheapest_cover, demands, exact_removal
 from k8slab.operations.plans.effort import Effort

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.cluster.job_columns import TOPOLOGY_KEY
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.removal.drain_blockers import BlockCause

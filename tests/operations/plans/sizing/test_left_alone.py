@@ -6,10 +6,10 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.analysis.what_if.text import sections
 from k8slab.errors import InputError
 from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.operations.plans.sizing.rule import SizingRule
+from k8slab.operations.what_if.output.text import sections
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, live_pod, node, pod_spec, running
 from tests.support.kubernetes.parsed import api_object

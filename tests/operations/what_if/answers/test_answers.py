@@ -67,7 +67,7 @@ def test_safe_change_has_only_the_basic_sentences_figures_and_tables():
     answer = change(MOVED)
     assert answer.text == f"{NO_FAILURE} 1 pod moves."
     assert answer.headline == f"Safe. {answer.text}"
-    assert (answer.ok, answer.__k8slab_notes__, answer.commands) == (True, [], [])
+    assert (answer.ok, answer._answer_notes, answer.commands) == (True, [], [])
     assert {name: value for name, value in answer.summary.items() if value != 0} == {"moved": 1}
     assert len(answer.summary) == 10  # Nine outcomes and settled_s.
     assert list(answer.tables) == ["pods", "workloads", "rollouts", "nodes", "findings"]
@@ -105,11 +105,11 @@ def test_part_that_is_not_evaluated_is_not_confirmed_and_a_refused_one_is_unsafe
 
 def test_only_a_change_that_is_not_evaluated_says_how_it_can_pass():
     answer = change(unevaluated=(UNKNOWN,), scope="Checked: all.")
-    assert answer.__k8slab_notes__ == ["No value of --accept lets it pass."]
-    (note,) = replace(answer, accept_to_pass=("Cache/a", "Cache/b")).__k8slab_notes__
+    assert answer._answer_notes == ["No value of --accept lets it pass."]
+    (note,) = replace(answer, accept_to_pass=("Cache/a", "Cache/b"))._answer_notes
     assert note.endswith("--accept Cache/a,Cache/b.")
-    assert replace(answer, scope="").__k8slab_notes__ == []
-    assert replace(answer, unevaluated=()).__k8slab_notes__ == []
+    assert replace(answer, scope="")._answer_notes == []
+    assert replace(answer, unevaluated=())._answer_notes == []
 
 
 def test_caveats_leave_out_routine_unevaluated_and_unrelated_notices():
@@ -117,7 +117,7 @@ def test_caveats_leave_out_routine_unevaluated_and_unrelated_notices():
     answer = change(notices=(UNKNOWN, CAVEAT, ASSUMED, ROUTINE, NOTE), unevaluated=(UNKNOWN,))
     assert answer.caveats() == [CAVEAT.message, ASSUMED.message]
     assert answer.text.startswith("Caveat. The change")
-    assert answer.__k8slab_notes__ == ["Note."]
+    assert answer._answer_notes == ["Note."]
     assert replace(answer, unrelated={CAVEAT: None, ASSUMED: shortened}).caveats() == [shortened.message]
 
 
@@ -156,7 +156,7 @@ def test_stuck_rollout_comes_before_the_pods_and_a_complete_one_after_them():
     assert stuck.summary["stuck_rollouts"] == 1
     assert stuck.headline == "Unsafe. 1 rollout is stuck. 1 pod moves."
     assert stuck.text.startswith("The rollout of api is stuck")
-    assert [note.split()[3] for note in stuck.__k8slab_notes__] == ["old", "cart"]
+    assert [note.split()[3] for note in stuck._answer_notes] == ["old", "cart"]
     assert "1 pod moves. The rollout of cart" in change(MOVED, rollouts=[COMPLETE]).text
     assert "2 rollouts are stuck" in change(rollouts=[STUCK, STUCK._replace(workload="db")]).headline
 
@@ -164,7 +164,7 @@ def test_stuck_rollout_comes_before_the_pods_and_a_complete_one_after_them():
 def test_rollout_whose_pods_never_become_ready_is_not_called_complete():
     never_ready = {Finding("cart", "never ready", 1, "", "no such port"): Reason("no such port")}
     answer = change(rollouts=[COMPLETE, COMPLETE._replace(workload="web")], other_findings=never_ready)
-    assert [note.split()[3] for note in answer.__k8slab_notes__] == ["web"]
+    assert [note.split()[3] for note in answer._answer_notes] == ["web"]
 
 
 @pytest.mark.parametrize(
@@ -185,15 +185,15 @@ def test_stopped_drain_names_up_to_five_later_nodes(later, ending):
 def test_time_is_stated_only_if_a_pod_moves():
     answer = change(MOVED, settled_s=90.0)
     assert answer.text.endswith("scheduled within 1m 30s.")
-    assert answer.__k8slab_notes__[0].endswith("within 1m 30s.")
-    assert change(PENDING, settled_s=90.0).__k8slab_notes__ == []
+    assert answer._answer_notes[0].endswith("within 1m 30s.")
+    assert change(PENDING, settled_s=90.0)._answer_notes == []
 
 
 def test_side_effects_name_each_workload_of_the_moved_pods_once():
     loses_data = MOVED._replace(reason=Reason.of(Cause.NODE_DRAINED, Cause.LOSES_LOCAL_DATA))
     preempted = PENDING._replace(reason=PENDING.reason.after(Cause.PREEMPTED))
     answer = change(MOVED, preempted, loses_data, loses_data, loses_data._replace(pod="bare", workload=""))
-    assert answer.__k8slab_notes__ == ["Local data is lost: 3 pods of web and bare."]
+    assert answer._answer_notes == ["Local data is lost: 3 pods of web and bare."]
     assert preempted.reason[:2] == ("preempted; no room", (Cause.PREEMPTED, Cause.PENDING))
 
 
@@ -206,8 +206,8 @@ def test_reason_of_an_earlier_release_is_read_from_its_text():
 def test_autoscaler_adds_its_figures_table_and_sentence():
     autoscaling = Autoscaling("Karpenter", pd.DataFrame(columns=NodeRow._fields), 2.0, 2.0, 2.0, ())
     answer = change(autoscaling=autoscaling)
-    assert answer.__k8slab_notes__ == ["Karpenter launches and removes no node."]
-    assert answer.text == f"{NO_FAILURE} {answer.__k8slab_notes__[0]}"
+    assert answer._answer_notes == ["Karpenter launches and removes no node."]
+    assert answer.text == f"{NO_FAILURE} {answer._answer_notes[0]}"
     assert answer.tables["autoscaling"] is autoscaling.nodes
     figures = answer.summary
     assert (figures["moved"], figures["cost_per_hour_after"], figures["autoscaled_s"]) == (0, 2, 0)
@@ -219,8 +219,8 @@ def test_descheduler_fails_only_if_it_keeps_evicting():
     assert answer.headline == "Unsafe. The descheduler does not stop evicting."
     assert (answer.summary["descheduled"], answer.summary["evicted_without_end"]) == (2, 1)
     assert next(iter(answer.tables)) == "evictions"
-    assert "evicts 2 pods" in answer.__k8slab_notes__[0]
-    assert answer.text == " ".join(answer.__k8slab_notes__)
+    assert "evicts 2 pods" in answer._answer_notes[0]
+    assert answer.text == " ".join(answer._answer_notes)
     assert replace(answer, later_cycles=LaterCycles()).headline == f"Safe. {NO_FAILURE}"
 
 
@@ -228,7 +228,7 @@ def test_refusal_of_kueue_is_in_the_headline_and_an_admission_in_the_notes():
     decisions = [Decision("small", "team", "admitted"), Decision("large", "team", "not admitted", reason="No quota.")]
     answer = change(admissions=decisions_table(decisions))
     assert answer.headline == "Unsafe. Kueue does not admit large."
-    assert answer.__k8slab_notes__ == ["Kueue admits small to ClusterQueue team."]
+    assert answer._answer_notes == ["Kueue admits small to ClusterQueue team."]
     assert next(iter(answer.tables)) == "admissions"
 
 
@@ -301,12 +301,12 @@ def test_losses_are_listed_with_the_unsafe_ones_and_the_failing_findings_first()
     assert (answer.notices, answer.unevaluated) == ((CAVEAT, ROUTINE), (UNKNOWN,))
     assert "1 more is not confirmed." in answer.headline
     assert answer.headline.endswith("1 of the 4 nodes causes an outage.")
-    assert answer.__k8slab_notes__[0].startswith("For remedies")
+    assert answer._answer_notes[0].startswith("For remedies")
 
 
 def test_safe_losses_mention_only_their_outages():
     answer = losses(a=change(), b=change())
-    assert (answer.ok, answer.text, answer.__k8slab_notes__) == (True, "Safe. Any one of 2 nodes can be lost.", [])
+    assert (answer.ok, answer.text, answer._answer_notes) == (True, "Safe. Any one of 2 nodes can be lost.", [])
     assert answer.summary == {"unsafe": 0, "not_evaluated": 0, "safe": 2}
     assert losses(a=change(workloads=[INTERRUPTED])).headline.endswith("1 of them causes an outage.")
 

@@ -89,5 +89,5 @@ def test_command_lists_the_accepted_objects(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("accept", "has_hint"), [((), True), ("ScaledObject", False)])
 def test_answer_names_the_option_for_a_kind_that_is_not_modeled(cluster, accept, has_hint):
-    notes = cluster.apply(scaler("a"), accept=accept).__k8slab_notes__
+    notes = cluster.apply(scaler("a"), accept=accept)._answer_notes
     assert any("--accept ScaledObject/a" in note for note in notes) == has_hint

@@ -3,7 +3,7 @@
 import pytest
 
 import k8slab
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.cluster.pod_spec import HOSTNAME
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
 
 STRATEGY = "RemovePodsViolatingInterPodAntiAffinity"

@@ -169,7 +169,7 @@ def test_new_image_is_safe_beside_an_unchanged_scaled_object():
     web = manifest("Deployment", "web", template, replicas=2)
     answer = cluster.apply([web, SCALER])
     assert (answer.verdict, len(answer.moved)) == ("safe", 2)
-    assert "Found no change in 1 applied object: ScaledObject." in answer.__k8slab_notes__
+    assert "Found no change in 1 applied object: ScaledObject." in answer._answer_notes
     assert cluster.apply([web, with_spec(SCALER, maxReplicaCount=7)]).verdict == "not evaluated"
 
 

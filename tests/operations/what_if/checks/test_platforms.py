@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from k8slab.domain.pod_spec import PLAIN, PodSpec
+from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
 from k8slab.operations.what_if.checks.platforms import (
     Landing,
     Origins,

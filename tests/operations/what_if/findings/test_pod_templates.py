@@ -76,6 +76,6 @@ def test_finished_job_and_earlier_revision_need_no_key():
 @pytest.mark.parametrize(("probe", "completes"), [("readinessProbe", False), ("livenessProbe", True)])
 def test_rollout_of_pods_that_never_become_ready_is_not_called_complete(probe, completes):
     answer = cluster_of(*running("Deployment", "web", ["a"])).apply(manifest("Deployment", "web", probing(probe)))
-    assert ["replaces all old pods" in text for text in (answer.text, " ".join(answer.__k8slab_notes__))] == [
+    assert ["replaces all old pods" in text for text in (answer.text, " ".join(answer._answer_notes))] == [
         completes
     ] * 2

@@ -4,7 +4,7 @@ import pytest
 
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.quota import ExceededQuota
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.experiments.progress import progress_bar
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import adopt_for_steady_state

@@ -1,0 +1,1 @@
+"""What all plots share: namespaces, titles, ticks, overlays, sizes for papers and export."""

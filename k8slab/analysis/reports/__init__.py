@@ -1,0 +1,1 @@
+"""What all reports share: the page, cautions, and tables as HTML, plain text and LaTeX."""

@@ -1,0 +1,1 @@
+"""What a cluster consists of: the columns of nodes and pods, resources, selectors, taints and devices."""

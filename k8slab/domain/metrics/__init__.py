@@ -1,0 +1,1 @@
+"""The definitions of metrics: their names, units and directions."""
