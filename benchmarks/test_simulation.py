@@ -18,16 +18,9 @@ from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation import Deployment, Exponential, Load, PodStream, Poisson
-from k8slab.simulation.health.faults import (
-    FlappingHeartbeats,
-    LostHeartbeats,
-    NodeFailures,
-    OomKills,
-    PodCrashes,
-    PodHangs,
-    SlowNodes,
-    ZoneFailures,
-)
+from k8slab.simulation.health.container_faults import OomKills, PodCrashes, PodHangs
+from k8slab.simulation.health.heartbeat_faults import FlappingHeartbeats, LostHeartbeats, SlowNodes
+from k8slab.simulation.health.node_failures import NodeFailures, ZoneFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
 from k8slab.simulation.runtime.engine import new_world

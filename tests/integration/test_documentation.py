@@ -23,7 +23,7 @@ from k8slab.experiments.runtime.scenario_health import DETECTORS
 from k8slab.experiments.scheduling.output.plots import ComparisonPlots, PlacementPlots
 from k8slab.experiments.sweeps.plots import SweepPlots
 from k8slab.simulation.distributions import DISTRIBUTIONS
-from k8slab.simulation.health.faults import KINDS as FAULTS
+from k8slab.simulation.health.fault_kinds import KINDS as FAULTS
 from k8slab.simulation.workloads.arrivals import ARRIVALS
 from tests.support.documentation import ADAPTERS_PAGE, FENCE, Block, blocks, read, run_examples, write_files
 from tests.support.paths import ROOT

@@ -13,7 +13,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.domain.metrics.directions import as_cost
 from k8slab.domain.metrics.study_metrics import direction_of
-from k8slab.simulation.health.faults import KINDS
+from k8slab.simulation.health.fault_kinds import KINDS
 from tests.laws.evidence import runs_differ
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")

@@ -26,8 +26,8 @@ from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
 from k8slab.domain.notices import collected_warnings
 from k8slab.domain.scheduling.queueing import Backoff
+from k8slab.simulation.health.container_faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.detection import all_detectors
-from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.specs import Health, adopted_probes
 from k8slab.simulation.jobs.load_factor import has_arrival_times
 from k8slab.simulation.runtime.ineffective import ineffective_settings

@@ -11,8 +11,8 @@ from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import UnknownName
 from k8slab.simulation.disruption.drains import Drain
+from k8slab.simulation.health.fault_kinds import KINDS
 from k8slab.simulation.health.fault_times import FaultTargets
-from k8slab.simulation.health.faults import KINDS
 from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet

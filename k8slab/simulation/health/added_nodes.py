@@ -28,7 +28,7 @@ from k8slab.simulation.health.fault_times import (
     draw_poisson_times,
     fault_times,
 )
-from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, ListedFailures, NodeFailures
+from k8slab.simulation.health.node_failures import CorrelatedFailures, GroupFailures, ListedFailures, NodeFailures
 
 
 @dataclass(frozen=True)

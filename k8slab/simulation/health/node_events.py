@@ -17,7 +17,7 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import DELETE, NOT_READY, PARTITION, TAINT, FaultTimes
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 from k8slab.simulation.workloads.kubelets import Kubelets
 
 HANDLED_EFFECTS: Final = frozenset({PARTITION, NOT_READY, TAINT, DELETE})

@@ -27,8 +27,8 @@ from k8slab.simulation.health.fault_times import (
     FaultTimes,
     merge_intervals,
 )
-from k8slab.simulation.health.faults import CorrelatedFailures, ListedFailures
 from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.health.node_failures import CorrelatedFailures, ListedFailures
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.simulated_heartbeats import SimulatedHeartbeats
 from k8slab.state import EVENT_TYPES

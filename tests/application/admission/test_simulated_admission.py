@@ -20,7 +20,7 @@ from k8slab.simulation import (
     Poisson,
     Quota,
 )
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
 from k8slab.simulation.workloads.usage import Load
 from tests.support.simulation.calendars import controller_named

@@ -21,7 +21,7 @@ from k8slab.simulation import (
     Usage,
     VerticalAutoscaler,
 )
-from k8slab.simulation.health.faults import OomKills
+from k8slab.simulation.health.container_faults import OomKills
 from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.state import ClusterState
 from tests.support.simulation.calendars import controller_named

@@ -14,7 +14,7 @@ from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import DisruptionBudget, Drain, Health, StatefulSet
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=4, zones=2, seed=0)
 ONE = {"cpu": "1", "memory": "1Gi"}

@@ -21,7 +21,7 @@ from k8slab.domain.disruption.descheduling import (
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import Deployment, Descheduler
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Health
 
 

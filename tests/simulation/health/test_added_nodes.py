@@ -12,16 +12,8 @@ from k8slab.domain.streams import Streams
 from k8slab.simulation import ClusterAutoscaler, DaemonSet, Deployment, InstanceType, NodeGroup, cluster_of
 from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler
 from k8slab.simulation.health.fault_times import FaultTargets, combine_faults
-from k8slab.simulation.health.faults import (
-    CorrelatedFailures,
-    FlappingHeartbeats,
-    LateHeartbeats,
-    ListedFailures,
-    LostHeartbeats,
-    NodeFailures,
-    RackFailures,
-    SlowNodes,
-)
+from k8slab.simulation.health.heartbeat_faults import FlappingHeartbeats, LateHeartbeats, LostHeartbeats, SlowNodes
+from k8slab.simulation.health.node_failures import CorrelatedFailures, ListedFailures, NodeFailures, RackFailures
 from k8slab.simulation.health.specs import Health
 
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")

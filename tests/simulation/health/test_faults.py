@@ -13,6 +13,7 @@ from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor, PhiAccrual
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.health.fault_kinds import KINDS
 from k8slab.simulation.health.fault_times import (
     DOWN,
     EFFECTS,
@@ -26,19 +27,15 @@ from k8slab.simulation.health.fault_times import (
     fault_times,
     merge_intervals,
 )
-from k8slab.simulation.health.faults import (
-    KINDS,
+from k8slab.simulation.health.heartbeat_faults import FlappingHeartbeats, LateHeartbeats, LostHeartbeats, SlowNodes
+from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.health.node_failures import (
     CorrelatedFailures,
-    FlappingHeartbeats,
-    LateHeartbeats,
     ListedFailures,
-    LostHeartbeats,
     NodeFailures,
     RackFailures,
-    SlowNodes,
     ZoneFailures,
 )
-from k8slab.simulation.health.heartbeats import Heartbeats
 
 HOUR, DAY = 3600 * SECOND_NS, 86_400 * SECOND_NS
 WEEK = 7 * DAY

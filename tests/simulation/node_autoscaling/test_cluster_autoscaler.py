@@ -36,7 +36,7 @@ from k8slab.simulation import (
     Uniform,
     cluster_of,
 )
-from k8slab.simulation.health.faults import ListedFailures, NodeFailures
+from k8slab.simulation.health.node_failures import ListedFailures, NodeFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 

@@ -30,7 +30,7 @@ from k8slab.simulation import (
     StatefulSet,
     cluster_of,
 )
-from k8slab.simulation.health.faults import ListedFailures, NodeFailures
+from k8slab.simulation.health.node_failures import ListedFailures, NodeFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
 from tests.support.strategies import examples
 

@@ -13,7 +13,7 @@ from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import Store
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 from k8slab.simulation.raft.store import StoreRun, commit_latencies
 from tests.support.raft.store_runs import simulation, stored_run
 from tests.support.simulation.distributions import ks_p_value

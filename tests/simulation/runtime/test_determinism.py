@@ -13,17 +13,9 @@ from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation import Deployment, Exponential, Load, PodStream, Poisson, Usage
 from k8slab.simulation.disruption.drains import Drain
-from k8slab.simulation.health.faults import (
-    FlappingHeartbeats,
-    LateHeartbeats,
-    LostHeartbeats,
-    NodeFailures,
-    OomKills,
-    PodCrashes,
-    PodHangs,
-    SlowNodes,
-    ZoneFailures,
-)
+from k8slab.simulation.health.container_faults import OomKills, PodCrashes, PodHangs
+from k8slab.simulation.health.heartbeat_faults import FlappingHeartbeats, LateHeartbeats, LostHeartbeats, SlowNodes
+from k8slab.simulation.health.node_failures import NodeFailures, ZoneFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Health, build_health
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
 from k8slab.simulation.runtime.engine import new_world

@@ -8,7 +8,7 @@ from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.health.detectors import FixedTimeout, LeaseMonitor
 from k8slab.domain.instants import SECOND_NS
 from k8slab.experiments.runtime.simulation import Simulation
-from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.health.node_failures import ListedFailures
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.workloads.specs import Deployment
 

@@ -1,11 +1,5 @@
-"""Fault specifications: what fails, how often and for how long.
+"""Faults of nodes: random outages of single nodes or of groups, and listed failures."""
 
-Each fault draws from its own random stream. Durations are strings such as "30d", "10m" or "1.5h", or numbers of
-seconds. `kind` is the fault's name in a scenario's ``[[fault]]`` table, and the fields are that table's keys.
-All parameters are keyword-only, and invalid values raise InputError.
-"""
-
-import math
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,15 +18,13 @@ from k8slab.domain.dates import Dates, with_attributes
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.distributions import Duration
-from k8slab.simulation.health.cloud_faults import SpotInterruptions, UnavailableOfferings
-from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability, check_probability_below_one
+from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability
 from k8slab.simulation.health.fault_times import (
     DELETE,
     DOWN,
     EFFECTS,
     LATE,
     PERMANENT_NS,
-    SILENT,
     SLOW,
     TAINT,
     FaultTargets,
@@ -50,7 +42,6 @@ lazy from k8slab.datasets.tables.failures import events_at, from_start, read_fai
 lazy from k8slab.files.text import TextSource
 
 _DATE: Final = re.compile(r"\d+[-/.]\d+[-/.]\d|[A-Z][a-z]{2},? .*\d{4}")
-type Range = Duration | Sequence[Duration]
 # The effect of a listed failure that names none.
 DEFAULT_EFFECT: Final = "down"
 
@@ -466,307 +457,6 @@ class ListedFailures(Fault):
         return targets.groups(event["label"], [str(event["value"])])[0]
 
 
-@dataclass(frozen=True, kw_only=True)
-class FlappingHeartbeats(Fault):
-    """Episodes in which the heartbeats of an otherwise healthy node stop and resume repeatedly.
-
-    All durations are means of exponential distributions, given as strings such as "10m" or in seconds.
-
-    Parameters
-    ----------
-    mtbf : str or float
-        Mean time between episodes on one node.
-    duration : str, float or None, default "10m"
-        Mean length of an episode. With None or "forever", it never ends.
-    lost : str or float, default "60s"
-        Mean length of each interval within an episode in which heartbeats are lost.
-    heard : str or float, default "30s"
-        Mean length of each interval within an episode in which heartbeats arrive.
-    nodes : sequence of str or mapping of str to str, default ()
-        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
-    name : str, default "flapping"
-        Name of the fault in frames and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "flapping"
-    mtbf: Duration
-    duration: Duration | None = "10m"
-    lost: Duration = "60s"
-    heard: Duration = "30s"
-    nodes: Sequence[str] | Mapping[str, str] = ()
-
-    def check(self) -> None:
-        for key in ("mtbf", "duration", "lost", "heard"):
-            self.ns(key)
-
-    def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        rows = targets.rows(self.nodes)
-        index, start, length = draw_renewals(
-            len(rows), Weibull(self.ns("mtbf")), self.weibull("duration"), until_ns, rng
-        )
-        # Each round draws one silent interval and the following pause for every episode that is still going on. `now`,
-        # `end` and `index` have one entry per such episode.
-        parts = []
-        now = start.copy()
-        end = start + length
-        while len(now):
-            lost = np.minimum(Weibull(self.ns("lost")).draw(len(now), rng), end - now)
-            parts.append(fault_times(now, SILENT, rows[index], lost))
-            now = now + lost + Weibull(self.ns("heard")).draw(len(now), rng)
-            ongoing = now < np.minimum(end, until_ns)
-            now = now[ongoing]
-            end = end[ongoing]
-            index = index[ongoing]
-        return combine_faults(parts)
-
-
-@dataclass(frozen=True, kw_only=True)
-class SlowNodes(Fault):
-    """Episodes in which a node's heartbeats and probe responses are slow. Its pods' work is not delayed.
-
-    Parameters
-    ----------
-    mtbf : str or float
-        Mean time between episodes on one node (exponential), as a duration such as "30d" or in seconds.
-    duration : str, float or None, default "30m"
-        Mean length of an episode (exponential). With None or "forever", it never ends.
-    factor : float or (float, float), default (2.0, 10.0)
-        Slowdown factor of at least 1, or the range from which it is drawn uniformly.
-    nodes : sequence of str or mapping of str to str, default ()
-        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
-    name : str, default "slow"
-        Name of the fault in frames and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "slow"
-    mtbf: Duration
-    duration: Duration | None = "30m"
-    factor: float | Sequence[float] = (2.0, 10.0)
-    nodes: Sequence[str] | Mapping[str, str] = ()
-
-    def check(self) -> None:
-        self.ns("mtbf")
-        self.ns("duration")
-        self._factors()
-
-    def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        rows = targets.rows(self.nodes)
-        index, start, duration = draw_renewals(
-            len(rows), Weibull(self.ns("mtbf")), self.weibull("duration"), until_ns, rng
-        )
-        return fault_times(start, SLOW, rows[index], duration, rng.uniform(*self._factors(), len(start)))
-
-    def _factors(self) -> tuple[float, float]:
-        factor = self.factor
-        ends = tuple(factor) if isinstance(factor, Sequence) else (factor, factor)
-        if len(ends) != 2:
-            raise InputError(f"{self.where('factor')}: {factor!r}; expected a factor or a (min, max) pair")
-        low, high = (check_factor(end, self.where("factor")) for end in ends)
-        if low > high:
-            raise InputError(f"{self.where('factor')}: minimum {low:g} is above maximum {high:g}")
-        return low, high
-
-
-@dataclass(frozen=True, kw_only=True)
-class LostHeartbeats(Fault):
-    """Independent random loss of single heartbeats.
-
-    Parameters
-    ----------
-    probability : float
-        Probability that a heartbeat is lost; at least 0 and less than 1.
-    every : str or float, default "10s"
-        The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
-    nodes : sequence of str or mapping of str to str, default ()
-        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
-    name : str, default "lost-heartbeats"
-        Name of the fault in frames and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-
-    Notes
-    -----
-    A window of length `every` contains one heartbeat. Loss windows start at the times of a Poisson process with
-    rate ``-ln(1 - probability) / every``, so each heartbeat is lost with the given probability.
-    """
-
-    kind: ClassVar[str] = "lost-heartbeats"
-    probability: float
-    every: Duration = "10s"
-    nodes: Sequence[str] | Mapping[str, str] = ()
-
-    def check(self) -> None:
-        check_probability_below_one(self.probability, self.where("probability"))
-        self.ns("every")
-
-    def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        rows = targets.rows(self.nodes)
-        every = self.ns("every")
-        start = draw_poisson_times(_rate(self.probability, every) * len(rows), until_ns, rng)
-        # Without nodes, `start` is empty too.
-        node = rows[rng.integers(0, len(rows), len(start))] if len(rows) else start
-        return fault_times(start, SILENT, node, np.full(len(start), every, dtype=np.int64))
-
-
-@dataclass(frozen=True, kw_only=True)
-class LateHeartbeats(LostHeartbeats):
-    """Independent random delay of single heartbeats.
-
-    Parameters
-    ----------
-    probability : float
-        Probability that a heartbeat is delayed; at least 0 and less than 1.
-    every : str or float, default "10s"
-        The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
-    nodes : sequence of str or mapping of str to str, default ()
-        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
-    delay : duration or pair of durations, default ("5s", "60s")
-        The delay, or the range from which it is drawn uniformly.
-    name : str, default "late-heartbeats"
-        Name of the fault in frames and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "late-heartbeats"
-    delay: Range = ("5s", "60s")
-
-    def check(self) -> None:
-        super().check()
-        self.ns_range("delay")
-
-    def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        lost = super().draw(targets, until_ns, rng)
-        low, high = self.ns_range("delay")
-        delay = np.floor(rng.uniform(low, high, len(lost.start_ns)))
-        late = lost._replace(effect=np.full(len(delay), LATE, dtype=np.int8), value=delay)
-        if low == high:
-            return late
-        # A heartbeat in several windows would get the largest of their delays. So a window ends when the next begins.
-        order = np.lexsort((late.start_ns, late.node_row))
-        has_next = np.diff(late.node_row[order]) == 0
-        rows = order[:-1][has_next]
-        late.duration_ns[rows] = np.minimum(late.duration_ns[rows], np.diff(late.start_ns[order])[has_next])
-        return late.take(late.duration_ns > 0)
-
-
-@dataclass(frozen=True, kw_only=True)
-class PodCrashes(Fault):
-    """Container crashes. The time to the next crash is drawn at each container start.
-
-    Parameters
-    ----------
-    mtbf : str or float
-        Mean time from a container's start to its crash, as a duration such as "12h" or in seconds.
-    shape : float, default 1.0
-        Weibull shape of that time: 1 is exponential and 0 is constant.
-    share : float, default 1.0
-        Fraction of pods that can crash. Each pod's membership is drawn once.
-    exit_code : int, default 1
-        Exit code of the container. Under the restart policy OnFailure, 0 counts as success.
-    name : str, default "pod-crash"
-        Name of the fault and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "pod-crash"
-    mtbf: Duration
-    shape: float = 1.0
-    share: float = 1.0
-    exit_code: int = 1
-
-    def check(self) -> None:
-        self.weibull("mtbf", "shape")
-        check_probability(self.share, self.where("share"))
-
-
-@dataclass(frozen=True, kw_only=True)
-class OomKills(Fault):
-    """Out-of-memory kills of containers whose memory usage exceeds their limit.
-
-    Parameters
-    ----------
-    limit_factor : float, default 1.0
-        The memory limit of a pod that declares none, as a multiple of its request; at least 1.
-    ramp : str or float, default "10m"
-        Time from a container's start until it reaches its full memory usage, as a duration or in seconds. Usage
-        grows linearly, so the time of the kill is known at the start.
-    name : str, default "oom"
-        Name of the fault; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "oom"
-    limit_factor: float = 1.0
-    ramp: Duration = "10m"
-
-    def check(self) -> None:
-        check_factor(self.limit_factor, self.where("limit_factor"))
-        self.ns("ramp")
-
-
-@dataclass(frozen=True, kw_only=True)
-class PodHangs(Fault):
-    """Applications that stop responding while their container keeps running. Only probes detect this.
-
-    A hung replica does not serve. A hung job does no work, and neither does the rest of its gang.
-
-    Parameters
-    ----------
-    mtbf : str or float
-        Mean time from a container's start, or from the end of its last hang, until it hangs, such as "12h".
-    duration : str, float or None, default "1h"
-        How long the application hangs, unless its container is restarted. None means no limit.
-    shape : float, default 1.0
-        Weibull shape of the time until it hangs: 1 is exponential and 0 is constant.
-    share : float, default 1.0
-        Fraction of pods that can hang.
-    name : str, default "pod-hang"
-        Name of the fault and of its random stream; unique within a run.
-    enabled : bool, default True
-        If False, the fault is omitted without changing the draws of other faults.
-    """
-
-    kind: ClassVar[str] = "pod-hang"
-    mtbf: Duration
-    duration: Duration | None = "1h"
-    shape: float = 1.0
-    share: float = 1.0
-
-    def check(self) -> None:
-        self.weibull("mtbf", "shape")
-        self.ns("duration")
-        check_probability(self.share, self.where("share"))
-
-
-KINDS: Final[dict[str, type[Fault]]] = {
-    fault.kind: fault
-    for fault in (
-        NodeFailures,
-        GroupFailures,
-        RackFailures,
-        ZoneFailures,
-        CorrelatedFailures,
-        ListedFailures,
-        FlappingHeartbeats,
-        SlowNodes,
-        LostHeartbeats,
-        LateHeartbeats,
-        PodCrashes,
-        PodHangs,
-        OomKills,
-        SpotInterruptions,
-        UnavailableOfferings,
-    )
-}
-
-
 def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
     """Return one fault for each node of each affected group. `index` has the group of each outage."""
     size_by_group = np.array([len(group) for group in groups], dtype=np.int64)
@@ -805,8 +495,3 @@ def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, An
     group_of_pair = group_of_failure[failure_of_pair]
     member = nodes[group_start[group_of_pair] + member_number]
     return failure_of_pair, member, member == failed[failure_of_pair]
-
-
-def _rate(probability: float, every_ns: int) -> float:
-    """Return the Poisson rate, per ns, at which an interval of `every_ns` has an event with this probability."""
-    return -math.log1p(-probability) / every_ns
