@@ -153,7 +153,7 @@ def test_question_with_quotas(with_quotas: Loaded, name: str, monkeypatch: pytes
 
 def measure_question(loaded: Loaded, case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     # A small cluster would be simulated in several orders, which the full size is not.
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     monkeypatch.setattr("k8slab.operations.plans.commands.rehearsal._SHUFFLED_ORDERS", 0)
     if not SMALL:
         case.ask(k8slab.ClusterWhatIf(production_dump(WARM_UP_NODES), progress=False))  # loads the kernels

@@ -1,4 +1,4 @@
-"""Keeps compiled user code up to date. Numba reads a function's variables only once, when it compiles the function."""
+"""Compiles copies of the user's functions with Numba, once for each content: their code and all that they read."""
 
 import threading
 from collections.abc import Iterable
@@ -6,18 +6,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from numbers import Real
-from types import FunctionType, ModuleType
+from types import FunctionType
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from k8slab._user_code.autoreload import reloaded
 from k8slab._user_code.fingerprint import Fingerprinter
 from k8slab._user_code.frozen_code import FunctionCopier, copy_of_data
 from k8slab._user_code.function_copies import original_of
-from k8slab._user_code.source_code import called_functions, is_helper_of, loaded_values, values_read
-from k8slab._user_code.user_values import code_in, is_users, variables_of
+from k8slab._user_code.source_code import called_functions, is_helper_of, values_read
+from k8slab._user_code.user_values import is_users
 lazy from k8slab._user_code.foreign_code import check_runnable
 lazy from k8slab.kernels._numba import user_functions
 lazy from k8slab.kernels._numba.callbacks import inlined
@@ -26,9 +24,8 @@ lazy from k8slab.kernels._numba.user_functions import definition_of
 # Numba unrolls the code for a tuple, so a longer list becomes an array.
 _MAX_TUPLE_LENGTH: Final = 64
 _COMPILED: Final[dict[str, Any]] = {}
-# The `content_key` that each of the user's own Numba functions had when `refresh` last saw it.
-_REFRESHED: Final[WeakKeyDictionary[Any, str]] = WeakKeyDictionary()
-_LOCK: Final = threading.RLock()
+# Held while the user's functions are copied for Numba, or refreshed.
+COMPILING: Final = threading.RLock()
 
 
 @dataclass(eq=False)
@@ -56,7 +53,7 @@ class CompiledCopy:
         """Numba's function."""
         check_runnable(called_functions(self.py_func))
         key = _ContentHasher(self.py_func).digest(self)
-        with _LOCK:
+        with COMPILING:
             if key not in _COMPILED:
                 _COMPILED[key] = NumbaCopier(self.py_func).copy(self)
             return _COMPILED[key]
@@ -76,23 +73,6 @@ class CompiledCopy:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return CompiledCopy, (self.py_func, self.options, self.signatures, self.is_vectorized)
-
-
-class Freezer(FunctionCopier):
-    """Also copies the user's compiled helpers. The copies share lists and arrays with the originals."""
-
-    def _copy(self, value: Any) -> Any:
-        if (compiled := CompiledCopy.of(value)) and is_users(compiled.py_func):
-            return self.function(compiled.py_func, compiled.with_function, key=value)
-        return super()._copy(value)
-
-
-def frozen_with_data(function: FunctionType) -> FunctionType:
-    """Return a copy that also has its own lists and arrays, for a function that cannot change them."""
-    freezer = Freezer()
-    copied: FunctionType = freezer.function(function)
-    freezer.update_copies(copy_of_data)
-    return copied
 
 
 class NumbaCopier(FunctionCopier):
@@ -157,66 +137,3 @@ class _ContentHasher(Fingerprinter):
 def content_key(function: FunctionType) -> str:
     """Return a hash of a function's code and of all that it reads, without its own defaults."""
     return _ContentHasher(function).digest((function.__code__, values_read(function)))
-
-
-def refresh(value: Any) -> None:
-    """Bring the plugins and Numba functions that a value depends on up to date with the user's edits, in place."""
-    with _LOCK:
-        has_reloaded = True
-        while has_reloaded:  # A reloaded definition can have other helpers.
-            has_reloaded = False
-            for variable in variables_of(value):
-                has_reloaded |= _refresh_one(variable.value)
-
-
-def compiled_parts(setting: Any) -> list[Any]:
-    """Return the compiled plugins and the user's Numba functions that a setting depends on."""
-    values = (variable.value for variable in variables_of(code_in(setting)))
-    return [value for value in values if hasattr(type(value), "__k8slab_frozen__") or _is_users_dispatcher(value)]
-
-
-def needs_copy(value: Any) -> bool:
-    """Return whether a value is a user's Numba function that compiles, or follows edits, only as a copy."""
-    compiled = None if isinstance(value, CompiledCopy) else CompiledCopy.of(value)
-    if compiled is None or not is_users(compiled.py_func):
-        return False
-    values = [item for item in values_read(compiled.py_func).values() if not isinstance(item, ModuleType)]
-    return any(compiled.is_vectorized or isinstance(item, list | FunctionType) for item in values)
-
-
-def _refresh_one(value: Any) -> bool:
-    """Update one object, and return whether it took a reloaded definition."""
-    if hasattr(type(value), "__k8slab_refresh__"):
-        return bool(value.__k8slab_refresh__())
-    if isinstance(value, FunctionType) and is_users(value):
-        return _import_reloaded_helpers(value)
-    if not _is_users_dispatcher(value):
-        return False
-    key = content_key(value.py_func)
-    if _REFRESHED.get(value) != key and (value.signatures or value in _REFRESHED):
-        with suppress(Exception):  # If it no longer compiles, its next call reports that.
-            value.recompile()
-    _REFRESHED[value] = key
-    return False
-
-
-def _import_reloaded_helpers(function: FunctionType) -> bool:
-    """Bind the names of imported Numba functions to their reloaded definitions, and return whether any changed.
-
-    %autoreload updates only the plain functions that were imported by name. This changes the user's namespace, and
-    not a copy, because classes and stepped runs call the user's own functions.
-    """
-    has_changed = False
-    for name, helper in loaded_values(function).items():
-        if _is_users_dispatcher(helper) and name not in function.__code__.co_freevars:
-            latest = reloaded(helper.py_func)
-            if latest is not helper and _is_users_dispatcher(latest):
-                function.__globals__[name] = latest
-                has_changed = True
-    return has_changed
-
-
-def _is_users_dispatcher(value: Any) -> bool:
-    """Return whether a value is the result of `numba.jit` for a function of the user's."""
-    compiled = None if isinstance(value, CompiledCopy) else CompiledCopy.of(value)
-    return compiled is not None and not compiled.is_vectorized and is_users(compiled.py_func)

@@ -71,7 +71,7 @@ def test_fail_on_sets_the_exit_status():
     ],
 )
 def test_each_question_has_a_json_answer(options, summary, tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     stdin = json.dumps(manifest("Job", "batch"))
     result = run("what-if", "dump.json", *options, "--json", "-o", "answer.html", stdin=stdin)
     answer = json.loads(result.stdout)

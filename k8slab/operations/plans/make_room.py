@@ -31,8 +31,9 @@ from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.room import Move, RoomSearch
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.verification import Verifier
+from k8slab.operations.what_if.baseline import Baseline, adopt_for_steady_state
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_for_steady_state
+from k8slab.operations.what_if.evaluation import Evaluation
 from k8slab.operations.what_if.outcomes import ALREADY_PENDING, NOT_CREATED, PENDING, pods_of
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.units import counted, joined

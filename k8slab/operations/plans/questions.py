@@ -15,16 +15,16 @@ from k8slab.operations.plans.allowances import MOVES, NEW_NODES, as_allowed
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.operations.what_if.change import Names
-from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.adoption.node_autoscalers.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_integer, check_number
 lazy from k8slab.operations.plans.consolidation import consolidate
 lazy from k8slab.operations.plans.effort import Effort
 lazy from k8slab.operations.plans.make_room import make_room
-lazy from k8slab.operations.plans.new_nodes.cheapest import Survive
 lazy from k8slab.operations.plans.new_nodes.left_out import plan_usual_types
+lazy from k8slab.operations.plans.new_nodes.node_search import Survive
 lazy from k8slab.operations.plans.reserves import Reserves
 lazy from k8slab.operations.plans.sizing.question import plan_with_requests
 lazy from k8slab.operations.plans.sizing.trial import Trial

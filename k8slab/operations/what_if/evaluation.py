@@ -1,17 +1,13 @@
 """Simulate a dump with and without a change, and build the answer from the two steady states.
 
-A `Baseline` is the cluster without a change, and an `Evaluation` is one change to it. An adoption is a dump that has
-been converted to the inputs of a simulation. To settle is to simulate until nothing moves any more (see
-`steady_state`). Kubernetes leaves the order of placement to chance, so a change is simulated in several numbered
-orders, starting with order 0.
+An `Evaluation` is one change to a `Baseline`. The module `baseline` defines adoptions, settling and orders.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -26,9 +22,8 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
-from k8slab.experiments import manifest
 from k8slab.experiments.progress import hidden_progress, progress_bar
-from k8slab.operations.kueue.gating import Scope, admitted_controllers, report_gated_pods
+from k8slab.operations.kueue.gating import admitted_controllers, report_gated_pods
 from k8slab.operations.what_if import caveats
 from k8slab.operations.what_if.answers import NOT_EVALUATED, Answer, ChangeAnswer, ReplicasAnswer
 from k8slab.operations.what_if.applying import descheduling
@@ -43,6 +38,11 @@ from k8slab.operations.what_if.applying.kueue import Decision, admit_applied, de
 from k8slab.operations.what_if.applying.manifest_files import Manifests
 from k8slab.operations.what_if.applying.scalers import Retuned, retuned_scalers
 from k8slab.operations.what_if.autoscaling import autoscaling_of
+from k8slab.operations.what_if.baseline import (
+    Baseline,
+    adopt_for_steady_state,
+    node_autoscaler_name,
+)
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import platforms, verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
@@ -68,23 +68,17 @@ from k8slab.operations.what_if.outcomes import (
     given_up_pods,
     outcome_table,
 )
-from k8slab.operations.what_if.pool_limits import limits_by_pool
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.relevance import Touched
 from k8slab.operations.what_if.rollouts import Rerun, rollout_table, waits_for_pending_pod
 from k8slab.operations.what_if.scope import describe_scope
-from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state, start_run
+from k8slab.operations.what_if.steady_state import SteadyState, force_delete
 from k8slab.operations.what_if.tables import node_table, with_lowest_ready, workload_table
-from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
-from k8slab.policies.plugins.image_locality import image_index
 from k8slab.policies.routing import scheduler_names
-from k8slab.policies.selection.specs import index_owners
-from k8slab.policies.versions import version_notices, version_reason
-from k8slab.simulation.adoption.inputs import Adoption, adopt
-from k8slab.simulation.disruption.descheduling import Descheduler
-from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.policies.versions import version_notices
+from k8slab.simulation.adoption.inputs import Adoption
+from k8slab.simulation.node_autoscaling.instance_catalogue import as_catalogue
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import Part, StatefulSet
 from k8slab.units import counted
@@ -94,141 +88,8 @@ _DEPENDS_ON_ORDER: Final = Notice(
     "depends-on-order", "It succeeds or fails depending on the order in which pods are placed, which is left to chance."
 )
 _ESTIMATED_PRICES: Final = ("estimated-price", "group-price")
-_MAX_ORDERS: Final = 12
-# Limits the time for further orders to that of one question about a cluster of this many pods.
-_PODS_IN_ALL_ORDERS: Final = 500
 # The maximum of an autoscaler is often a mere placeholder, which would take long to simulate.
 _MAX_TESTED_REPLICAS: Final = 5000
-
-
-def adopt_for_steady_state(
-    dump: Dump,
-    earlier: Adoption | None = None,
-    progress: Callable[[float], None] = lambda share: None,
-    *,
-    descheduler: bool = False,
-    node_autoscaler: bool = False,
-    catalogue: InstanceCatalogue | None = None,
-) -> Adoption:
-    """Convert a dump for a simulation in which no pod autoscaler acts and no Job ends.
-
-    descheduler : whether one cycle of the dump's descheduler policy runs at the start
-    node_autoscaler : whether the dump's Karpenter or cluster-autoscaler acts, with the types of `catalogue`
-    """
-    return adopt(
-        dump,
-        job_duration=FOREVER,
-        pod_autoscalers=False,
-        node_pools=node_autoscaler,
-        catalogue=catalogue,
-        job_deadlines=False,
-        descheduler=descheduler,
-        earlier=earlier,
-        progress=progress,
-    )
-
-
-@dataclass(frozen=True)
-class Baseline:
-    """The cluster without a change, and the settings of its simulations.
-
-    report        : the notices about the dump itself, which do not count against a change
-    steady_states : by order of placement, the runs so far. All questions share them
-    """
-
-    dump: Dump
-    adoption: Adoption
-    report: Report
-    policy: Policy
-    seed: int
-    progress: bool
-    steady_states: dict[int, SteadyState]
-
-    def steady_state(self, order: int = 0) -> SteadyState:
-        """Return the state in which the cluster comes to rest."""
-        if order not in self.steady_states:
-            self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
-        return self.steady_states[order]
-
-    def for_commands(self, order: int) -> Baseline:
-        """Return the cluster on which a plan's drains act. With new requests, rollouts have first moved its pods."""
-        return self
-
-    def release(self) -> None:
-        """Declare that nothing reads the last result of `settle` any more, so that a subclass can reuse its run."""
-
-    def prepare(self) -> None:
-        """Settle the cluster, and build the indexes of its objects that all questions share."""
-        self.steady_state()
-        cluster = self.adoption.cluster
-        cluster.content_hash()
-        Scope(self.dump).has_default_queue("")  # The first call reads the LocalQueues of all namespaces.
-        image_index(cluster.images.values)
-        index_owners(cluster.objects)
-
-    def order_count(self, changed_pods: int) -> int:
-        """Return in how many orders of placement a change to so many pods is simulated."""
-        size = changed_pods + self.dump.count("Pod")
-        return max(min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // max(size, 1)), 1)
-
-    def settle(
-        self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
-    ) -> SteadyState:
-        """Simulate a dump that has the edits of a change, with the drains and outages of that change."""
-        with self.settled(change, dump, adoption, Forks(), order, skip_blocked=skip_blocked) as steady:
-            return steady
-
-    @contextmanager
-    def settled(
-        self, change: Change, dump: Dump, adoption: Adoption, forks: Forks, order: int, *, skip_blocked: bool = False
-    ) -> Iterator[SteadyState]:
-        """Like `settle`, but on a run of `forks`, which takes it back after the block."""
-        nodes = select_nodes(change.drain, self.dump, dump)
-        # One list of nodes for each drain command.
-        drains = [nodes] if nodes and not change.one_by_one else [[node] for node in nodes]
-        lost = change.lost_nodes(self.dump, dump)
-        unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
-        label = "simulating the cluster as it is" if change.is_empty else "simulating the change"
-        # The stack keeps the run lent during the caller's block, although the progress bar ends before that block.
-        with ExitStack() as stack:
-            with progress_bar(label, 2 + len(drains), show=self.progress, announce=False) as bar:
-                build = partial(
-                    start_run,
-                    adoption,
-                    self.policy,
-                    self.seed,
-                    bar,
-                    order=order,
-                    unattached_drivers=unattached,
-                    # Manifests and restarts must take effect before a drain. Other changes begin before an autoscaler
-                    # acts.
-                    at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
-                )
-                steady = run_to_steady_state(
-                    stack.enter_context(forks.lend(order, build)),
-                    bar,
-                    drains=() if change.is_empty else drains,
-                    lost=lost,
-                    uncordon=change.uncordon,
-                    skip_blocked=skip_blocked,
-                    lost_zones=change.lose_zone,
-                )
-            if _autoscaler_name(adoption) == "Karpenter":
-                steady = replace(steady, pool_limits=limits_by_pool(dump))
-            yield steady
-
-    def inputs(self) -> dict[str, Any]:
-        """Return the `inputs` of an answer."""
-        cluster = self.adoption.cluster
-        inputs = {
-            "cluster": {"source": cluster.source, "sha256": cluster.content_hash()},
-            "policy": self.policy.name,
-            "seed": self.seed,
-            "versions": manifest.versions(),
-        }
-        if reason := version_reason(self.policy, cluster.objects):
-            inputs["policy_follows"] = reason
-        return inputs
 
 
 class Evaluation:
@@ -442,7 +303,7 @@ class Evaluation:
     def _answer_in_order(self, order: int) -> ChangeAnswer:
         with self._baseline.settled(self._change, self._dump, self._adoption, self._forks, order) as after:
             answer = self._compare(after, order, partial(self._settle_again, order))
-            if name := _autoscaler_name(self._adoption):
+            if name := node_autoscaler_name(self._adoption):
                 answer = self._with_autoscaling(answer, name, after)
             if after.descheduler is not None:
                 answer = self._with_evictions(answer, after, order)
@@ -635,7 +496,7 @@ class Evaluation:
         if self._change.drain and not self._dump.of("PodDisruptionBudget"):
             found.append(caveats.NO_BUDGETS)
         if self._change.with_autoscalers:
-            if not _autoscaler_name(self._adoption):
+            if not node_autoscaler_name(self._adoption):
                 found.append(caveats.NO_AUTOSCALER)
         elif lacks_room:
             found += caveats.node_autoscaler(self._dump)
@@ -686,14 +547,6 @@ class Evaluation:
 def _affected_names(outcomes: Iterable[Outcome]) -> set[str]:
     """Return the pods that a change affects, and their workloads."""
     return {name for item in outcomes if item.outcome != ALREADY_PENDING for name in (item.workload, item.pod)}
-
-
-def _autoscaler_name(adoption: Adoption) -> str:
-    """Return the name of the node autoscaler that acts, or ""."""
-    for item in adoption.autoscalers:
-        if not isinstance(item, Descheduler):
-            return "Karpenter" if isinstance(item, Karpenter) else "cluster-autoscaler"
-    return ""
 
 
 def _with_strategies(parts: Iterable[Part], strategies: Mapping[str, Strategy]) -> tuple[Part, ...]:

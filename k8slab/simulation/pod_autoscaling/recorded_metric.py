@@ -11,8 +11,9 @@ from k8slab.domain.dates import Dates, Role
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
+from k8slab.simulation.workloads.load_readers import first_date_s, samples_of_series
 from k8slab.simulation.workloads.load_times import median_step, shifted_samples
-from k8slab.simulation.workloads.recorded_load import first_date_s, samples_of_series, warn_of_early_end
+from k8slab.simulation.workloads.recorded_load import warn_of_early_end
 
 
 class HeldValue(float):

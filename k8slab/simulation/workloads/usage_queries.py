@@ -26,8 +26,8 @@ from k8slab.files.text import decode, read_bytes, source_name
 from k8slab.infrastructure.prometheus.pod_series import ContainerSeries, QueriedUsage, container_series
 from k8slab.infrastructure.prometheus.responses import LabeledSeries, labeled_series, parse_compactly
 from k8slab.infrastructure.prometheus.usage_replies import usage_query
+from k8slab.simulation.workloads.load_readers import is_range_query
 from k8slab.simulation.workloads.load_units import COUNTER_RISING_SHARE
-from k8slab.simulation.workloads.recorded_load import is_range_query
 from k8slab.units import counted, joined
 
 _CPU_REMEDY: Final = "Query cores with rate(container_cpu_usage_seconds_total[5m])"

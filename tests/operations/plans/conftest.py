@@ -10,4 +10,4 @@ def one_order(monkeypatch):
     """Simulate one order of placement, for results that do not depend on the order."""
     monkeypatch.setattr(rehearsal, "_FEWEST_ORDERS", 1)
     monkeypatch.setattr(rehearsal, "_SHUFFLED_ORDERS", 0)
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)

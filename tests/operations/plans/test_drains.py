@@ -83,7 +83,7 @@ def test_estimate_scores_the_spread_constraints_that_a_pod_has(web, avoids_its_r
 
 
 def test_large_pod_finds_room_if_its_node_is_drained_first(monkeypatch):
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     assert what_if(TIGHT).drain(["b", "a"]).ok
 
 

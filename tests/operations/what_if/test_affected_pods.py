@@ -9,7 +9,6 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import WORKLOAD_KINDS
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pruning import redact
-from k8slab.operations.what_if import evaluation
 from k8slab.operations.what_if.checks.pod_security import violations
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, quota, running
 
@@ -36,7 +35,7 @@ RESTRICTED = {
 
 @pytest.fixture(autouse=True)
 def one_order(monkeypatch):
-    monkeypatch.setattr(evaluation, "_MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
 
 
 def what_if(*objects):

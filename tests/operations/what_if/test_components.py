@@ -6,7 +6,6 @@ import pytest
 
 import k8slab
 from k8slab.datasets.kubernetes.pruning import redact
-from k8slab.operations.what_if import evaluation
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, quota, running
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -17,7 +16,7 @@ WEB = running("Deployment", "web", ["a"])
 
 @pytest.fixture(autouse=True)
 def one_order(monkeypatch):
-    monkeypatch.setattr(evaluation, "_MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
 
 
 def what_if(*objects):

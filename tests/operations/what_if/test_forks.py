@@ -102,7 +102,7 @@ def restores(monkeypatch):
     restored = []
     restore = Checkpoint.restore
     monkeypatch.setattr(Checkpoint, "restore", lambda self: (restored.append(self), restore(self)))
-    monkeypatch.setattr(evaluation, "_MAX_ORDERS", 2)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 2)
     return restored
 
 

@@ -69,7 +69,7 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
         return convert(self, name, *arguments)
 
     monkeypatch.setattr(workloads._Converter, "convert", recorded)
-    monkeypatch.setattr(evaluation, "_MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     what_if = k8slab.ClusterWhatIf(dump(6, load=0.3))
     everything = set(names)
     names.clear()

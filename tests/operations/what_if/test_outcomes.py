@@ -18,7 +18,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.fixture(autouse=True)
 def one_order_of_placement(monkeypatch):
     """These outcomes do not depend on the order, and further orders take most of the time."""
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
 
 
 def cluster(*objects, nodes="ab"):

@@ -63,7 +63,7 @@ def remove_shortcuts(monkeypatch):
 @pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_answers_equal_those_of_checking_each_workload_pod_and_budget(seed, monkeypatch):
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     with_shortcuts = answers(seed)
     assert any(findings for _, findings in with_shortcuts)
     remove_shortcuts(monkeypatch)
@@ -76,7 +76,7 @@ def test_scaling_into_a_quota_gives_the_same_answer_without_shortcuts(monkeypatc
         found = k8slab.ClusterWhatIf(objects).apply([manifest("Deployment", "web", pod_spec(), "a", replicas=4)])
         return found.pod_outcomes, found.untested_findings
 
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     outcomes, findings = answer()
     assert findings
     remove_shortcuts(monkeypatch)

@@ -1,8 +1,8 @@
 """The two steady states of a change, for tests of the modules that find harm in them."""
 
 import k8slab
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.findings.simulated_change import Side, SimulatedChange
 from k8slab.operations.what_if.outcomes import Comparison
 from k8slab.operations.what_if.rollouts import rollout_table

@@ -11,7 +11,7 @@ from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.commands.simulated_cluster import Harm, SimulatedCluster
 from k8slab.operations.plans.commands.steps import LEAST_MINUTES, Drain, Step
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.operations.what_if.steady_state import SteadyState
 
 # Finds further harm in the cluster that the steps leave.

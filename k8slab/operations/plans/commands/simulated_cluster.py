@@ -14,9 +14,9 @@ from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.commands.disruptions import simulated_disruptions
 from k8slab.operations.plans.commands.steps import LEAST_MINUTES, timeout_minutes
 from k8slab.operations.what_if.answers import PREDICATES
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.platforms import findings_of_change
-from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.outcomes import FAILURES, PENDING, Comparison, Outcome
 from k8slab.operations.what_if.reasons import Cause

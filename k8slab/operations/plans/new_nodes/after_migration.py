@@ -11,7 +11,7 @@ from k8slab.operations.plans.commands.rehearsal import Rehearsal
 from k8slab.operations.plans.commands.steps import Matching
 from k8slab.operations.plans.given_up import given_up_by_migration, risks
 from k8slab.operations.plans.settled import Settled, usage
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 
 

@@ -16,8 +16,9 @@ from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.limits import nodes_left_alone
-from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, Survive
+from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes
 from k8slab.operations.plans.new_nodes.current_nodes import CurrentNodes
+from k8slab.operations.plans.new_nodes.node_search import Survive
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial

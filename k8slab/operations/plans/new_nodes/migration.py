@@ -27,7 +27,7 @@ from k8slab.operations.plans.new_nodes.spare_nodes import NodeKind, SpareSearch,
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.removal.drain_blockers import BlockCause
-from k8slab.operations.what_if.evaluation import Baseline, adopt_for_steady_state
+from k8slab.operations.what_if.baseline import Baseline, adopt_for_steady_state
 from k8slab.operations.what_if.new_nodes import attached_copy, attached_objects, node_copy
 from k8slab.operations.what_if.steady_state import SteadyState
 

@@ -20,7 +20,7 @@ from k8slab.operations.plans.limits import nodes_left_alone
 from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds, Offer, node_objects
 from k8slab.operations.plans.same_platform import Needs, with_needs
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.new_nodes import attached_objects
 from k8slab.policies import Policy
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue

@@ -10,7 +10,7 @@ from k8slab.domain.cluster.running_requests import running_requests
 from k8slab.domain.instants import DAY_NS, SECOND_NS
 from k8slab.operations.plans.sizing.replay import adopt_for_replay, replay_inputs
 from k8slab.operations.plans.sizing.rule import UNITS
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.runtime.assembly import assemble
 from k8slab.simulation.workloads.random_usage import RandomUsage
 from k8slab.simulation.workloads.usage_input import WORKLOADS, GivenUsage

@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
 from k8slab.operations.plans.sizing.measurements import Measurements, Series
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.adoption.pod_owners import workloads_of_pods
 from k8slab.simulation.workloads.pod_names import PodOwner, match_pods
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage

@@ -22,7 +22,7 @@ from k8slab.files.data_frames import as_pandas
 from k8slab.operations.plans.sizing.assumed_usage import sampled
 from k8slab.operations.plans.sizing.patches import resources_by_container
 from k8slab.operations.plans.sizing.rule import RESOURCES
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.adoption.pod_owners import workloads_of_pods
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.simulation.workloads.random_usage import RandomUsage

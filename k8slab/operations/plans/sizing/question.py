@@ -8,8 +8,8 @@ from k8slab.operations.plans.answers import Plan
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.operations.what_if.change import Names
-from k8slab.operations.what_if.evaluation import Baseline
 
 _OTHER_THAN_TEMPLATE: Final = ("resized", "resized-replacement")
 

@@ -38,8 +38,8 @@ from k8slab.operations.plans.sizing.patches import (
 from k8slab.operations.plans.sizing.rollouts import ResizedInPlace, with_pods
 from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
 from k8slab.operations.removal.drain_blockers import BlockCause
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.operations.what_if.change import Names
-from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.output.text import FITS_NO_NODE
 from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation

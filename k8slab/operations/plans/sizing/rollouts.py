@@ -14,8 +14,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.experiments.progress import progress_bar
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.commands.steps import timeout_minutes
+from k8slab.operations.what_if.baseline import Baseline, adopt_for_steady_state
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Baseline, adopt_for_steady_state
 from k8slab.operations.what_if.forks import INPUTS
 from k8slab.operations.what_if.replacements import LONG_SERIES, prepare_for_replacements
 from k8slab.operations.what_if.steady_state import SteadyState, settle_again

@@ -37,7 +37,7 @@ from k8slab.operations.plans.sizing.replay import (
     run_windows,
 )
 from k8slab.operations.plans.sizing.windows import Schedule, around, merged, schedule_of
-from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.adoption.inputs import Adoption
 from k8slab.simulation.runtime.assembly import assemble
 from k8slab.simulation.runtime.checkpoint import Repeated

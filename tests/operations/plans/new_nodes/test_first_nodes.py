@@ -8,9 +8,10 @@ import pytest
 import k8slab
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.effort import Effort
-from k8slab.operations.plans.new_nodes import cheapest
-from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, Survive
+from k8slab.operations.plans.new_nodes import node_search, verified_nodes
+from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes
 from k8slab.operations.plans.new_nodes.node_kinds import ARCH, Offer, _label_keys, node_objects
+from k8slab.operations.plans.new_nodes.node_search import Survive
 from k8slab.operations.plans.new_nodes.offers import Offers
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue
@@ -30,28 +31,28 @@ def cluster():
 def search_of(cluster, *types, survive=None):
     """Return a search, and its problem with one node of each kind. The kinds of zone x come first."""
     search = CheapestNodes(cluster, InstanceCatalogue(types), 0.0, survive, Effort(0.01, 0, progress=False))
-    return search, search._problem(np.arange(len(search._price)))
+    return search, search._search.problem(np.arange(len(search._search.price)))
 
 
 @pytest.mark.long
 def test_pods_that_can_use_two_zones_get_first_nodes_in_both(cluster, monkeypatch):
     search, problem = search_of(cluster, SMALL, MEDIUM, survive=Survive.ZONE)
-    calls = record_calls(monkeypatch, search, "_filled")
-    candidates = search._first_solution(problem)
+    calls = record_calls(monkeypatch, search._search, "_filled")
+    candidates = search._search.first_solution(problem)
     ((kinds, needed, economy),) = calls
     assert (needed.tolist(), np.bincount(kinds).tolist()) == ([1] * 4, [5] * 4)
     assert economy == pytest.approx([0.1 * 3, 0.19 * 1.5] * 2)
     assert candidates.rank() == (0, 0, pytest.approx(0.58))
     assert np.flatnonzero(candidates.packing.is_open).tolist() == [0, 5, 10, 15]
-    assert search._bound(candidates, problem) == pytest.approx(0.58)
+    assert search._search.bound(candidates, problem) == pytest.approx(0.58)
     assert (candidates.fleet.domains, candidates.fleet.failure_domain.tolist()) == (2, [0] * 10 + [1] * 10)
 
 
 @pytest.mark.long
 def test_spare_nodes_grow_with_the_need_and_exhausted_kinds_are_tripled(cluster, monkeypatch):
     search, problem = search_of(cluster, SMALL)
-    record_calls(monkeypatch, search, "_cover", [cheapest.Cover(0.0, np.array([47 - 1e-7, 3.0]))])
-    filled = search._filled
+    record_calls(monkeypatch, search._search, "_cover", [node_search.Cover(0.0, np.array([47 - 1e-7, 3.0]))])
+    filled = search._search._filled
     counts = []
 
     def exhausting(kinds, *others):
@@ -60,20 +61,20 @@ def test_spare_nodes_grow_with_the_need_and_exhausted_kinds_are_tripled(cluster,
         candidates.packing.is_open[kinds == 1] = len(counts) == 1
         return candidates
 
-    monkeypatch.setattr(search, "_filled", exhausting)
-    search._first_solution(problem)
+    monkeypatch.setattr(search._search, "_filled", exhausting)
+    search._search.first_solution(problem)
     assert counts == [[47 + 4 + 11 + 1, 3 + 4 + 1], [63, 24]]
 
 
 def test_each_zone_is_offered_its_cheapest_and_most_economical_kind(cluster, monkeypatch):
     dear = replace(MEDIUM, name="dear", price_per_hour=0.3)
     search, problem = search_of(cluster, dear, SMALL, MEDIUM)
-    monkeypatch.setattr(cheapest, "_ECONOMICAL_KINDS", 0)
-    monkeypatch.setattr(cheapest, "_CHEAP_KINDS", 0)
-    record_calls(monkeypatch, search, "_cover", [cheapest.Cover(0.0, np.zeros(6))])
-    assert set(search._first_solution(problem).kinds.tolist()) == {1, 2, 4, 5}
+    monkeypatch.setattr(node_search, "_ECONOMICAL_KINDS", 0)
+    monkeypatch.setattr(node_search, "_CHEAP_KINDS", 0)
+    record_calls(monkeypatch, search._search, "_cover", [node_search.Cover(0.0, np.zeros(6))])
+    assert set(search._search.first_solution(problem).kinds.tolist()) == {1, 2, 4, 5}
     # Each zone is to supply 95% of half of the 6 CPUs.
-    shares = search._even_shares(problem, cheapest.demands(problem, np.ones(6, dtype=np.bool_))[:1])
+    shares = search._search._even_shares(problem, node_search.demands(problem, np.ones(6, dtype=np.bool_))[:1])
     supply = np.array([4, 2, 4]) / 2.85
     assert np.array([item.supply for item in shares]) == pytest.approx(np.kron(np.eye(2), supply))
 
@@ -151,12 +152,12 @@ def test_search_gets_the_36_most_economical_and_the_12_cheapest_kinds():
     cheap = [replace(SMALL, name=f"s{number}", price_per_hour=0.15 + number / 1000) for number in range(13)]
     economical = [replace(MEDIUM, name=f"m{number}", price_per_hour=0.2 + number / 1000) for number in range(37)]
     search, problem = search_of(cluster, *cheap, *economical)
-    assert set(range(50)) - set(search._first_solution(problem).kinds.tolist()) == {12, 49}
+    assert set(range(50)) - set(search._search.first_solution(problem).kinds.tolist()) == {12, 49}
 
 
 def test_exempt_pods_need_no_room_in_the_other_zone(cluster):
     search, problem = search_of(cluster, MEDIUM, survive=Survive.ZONE)
-    found = search._demands(problem, ints(0, 1), mask("111110"), mask("111000"))
+    found = search._search._demands(problem, ints(0, 1), mask("111110"), mask("111000"))
     supplies = [item.supply.tolist() for item in found if item.resource == "cpu" and item.pods.sum() < 5]
     assert supplies == [[0, 2], [2, 0]]
 
@@ -165,7 +166,7 @@ def test_exempt_pods_need_no_room_in_the_other_zone(cluster):
 def test_search_must_keep_room_for_exactly_the_pods_that_the_first_nodes_hold(count, share, cluster):
     # A node holds four of the six pods.
     search, _ = search_of(cluster, MEDIUM)
-    fleet = search._filled(np.zeros(count, dtype=np.int64), ints(count, 0), np.ones(2)).fleet
+    fleet = search._search._filled(np.zeros(count, dtype=np.int64), ints(count, 0), np.ones(2)).fleet
     assert fleet.supply.min(axis=1) == pytest.approx([share] * count)
 
 
@@ -173,8 +174,8 @@ def test_search_must_keep_room_for_exactly_the_pods_that_the_first_nodes_hold(co
 def test_first_placements_take_the_largest_pods_first_with_growing_noise(monkeypatch):
     apps = [app(f"app{number}", 500 - 20 * number, "a") for number in range(8)]
     search, _ = search_of(Settled(what_if(case_of("x", *apps))._baseline()), MEDIUM)
-    calls = record_calls(monkeypatch, cheapest, "fill")
-    candidates = search._filled(ints(0, 0), ints(1), np.ones(1))
+    calls = record_calls(monkeypatch, node_search, "fill")
+    candidates = search._search._filled(ints(0, 0), ints(1), np.ones(1))
     model, random = candidates.problem.model, np.random.default_rng(0)
     noises = [np.exp(sigma * random.standard_normal(8)) for sigma in (0, 0.3, 0.6, 1)]
     orders = [np.argsort(-model.size[model.class_of] * noise).tolist() for noise in noises]
@@ -186,20 +187,20 @@ def test_first_placements_take_the_largest_pods_first_with_growing_noise(monkeyp
 @pytest.mark.parametrize(("added", "attempts", "calls"), [([0, *[-1] * 2], 2, 3), ([0] * 99, 12, 1 + 2 + 10 * 3)])
 def test_repairs_add_twice_as_many_nodes_each_time(added, attempts, calls, cluster, monkeypatch):
     search, _ = search_of(cluster, LARGE)
-    candidates = search._filled(ints(0), ints(1, 0), np.ones(2))
-    placed = record_calls(monkeypatch, cheapest.Verifier, "place", [[0, 1, 2]] * 99)
-    opened = record_calls(monkeypatch, cheapest, "open_node_for", added)
-    search._verified(candidates)
+    candidates = search._search._filled(ints(0), ints(1, 0), np.ones(2))
+    placed = record_calls(monkeypatch, verified_nodes.Verifier, "place", [[0, 1, 2]] * 99)
+    opened = record_calls(monkeypatch, verified_nodes, "open_node_for", added)
+    verified_nodes.verify(search._search, candidates)
     assert (len(placed), len(opened), placed[0][1]) == (attempts, calls, list(range(6)))
 
 
 def test_loss_of_a_node_is_rehearsed_with_the_fallbacks_of_the_search(cluster, monkeypatch):
     search, _ = search_of(cluster, LARGE, survive=Survive.NODE)
-    candidates = search._filled(ints(0, 0), ints(1, 0), np.ones(2))
-    verified = search._verified(candidates)
+    candidates = search._search._filled(ints(0, 0), ints(1, 0), np.ones(2))
+    verified = verified_nodes.verify(search._search, candidates)
     candidates.search.best_fallback[:3] = [0, -1, 1]
     calls = record_calls(monkeypatch, verified.verifier, "rehearse", [[4], []])
-    assert search._stranded(candidates, verified) == [4]
+    assert verified_nodes._stranded(search._search, candidates, verified) == [4]
     assert [(pods, others.tolist()) for pods, _, others in calls] == [(list(range(6)), [1]), ([], [0])]
     assert calls[0][1].tolist() == [0, -1, 1, 1, 1, 1]
 
@@ -238,8 +239,8 @@ def test_hard_spread_among_other_rules_starts_with_nodes_in_each_zone(monkeypatc
     search, problem = search_of(
         Settled(what_if(case_of("xy", web, app("db", 100, "a", apart=True)))._baseline()), LARGE
     )
-    calls = record_calls(monkeypatch, search, "_filled")
-    search._first_solution(problem)
+    calls = record_calls(monkeypatch, search._search, "_filled")
+    search._search.first_solution(problem)
     assert calls[0][1].tolist() == [1, 1]
 
 

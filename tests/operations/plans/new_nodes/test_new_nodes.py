@@ -260,7 +260,7 @@ def test_economy_of_a_type_does_not_depend_on_gpus(tmp_path):
     search = CheapestNodes(settled([*objects, *deployment("web", [None] * 2, "1930m")]), catalogue, 0, None, QUICK)
     search.plan()
     # Only the web pods can use an m5.xlarge, and they fill 3860m of it.
-    assert search._kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3860, 7720 / 3920])
+    assert search._search.kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3860, 7720 / 3920])
 
 
 @pytest.mark.long

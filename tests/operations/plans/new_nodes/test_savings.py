@@ -8,6 +8,7 @@ import pytest
 import k8slab
 from k8slab.errors import InputError
 from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.new_nodes import verified_nodes
 from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes
 from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds
 from k8slab.operations.plans.new_nodes.shrinking import Kinds, Layout, shrunk_kinds
@@ -86,7 +87,7 @@ def test_first_placement_leaves_the_on_demand_nodes_to_the_pods_that_need_them(s
     cluster = Settled(ask(eks_node("a"), eks_node("b", labels=SPOT), *pods)._baseline())
     types = InstanceCatalogue([InstanceCatalogue.load(spot_list)["m5.xlarge"]])
     search = CheapestNodes(cluster, types, 0, None, QUICK)
-    candidates = search._filled(np.array([0, 0, 1]), np.array([1, 1]), np.ones(2))
+    candidates = search._search._filled(np.array([0, 0, 1]), np.array([1, 1]), np.ones(2))
     assert candidates.rank() == (0, 0, pytest.approx(0.26))
 
 
@@ -143,10 +144,10 @@ def test_node_shrinks_to_the_cheapest_kind_with_room_for_its_pods_and_those_of_a
     small, medium, large = range(3)
 
     def shrunk(fallback=(-1, -1), small_limit=9, pool=(0, 0, 0)):
-        kinds = Kinds(search._price, np.array(pool), np.arange(3), np.array([small_limit, 9, 9]))
+        kinds = Kinds(search._search.price, np.array(pool), np.arange(3), np.array([small_limit, 9, 9]))
         both = np.arange(2)
         layout = Layout(np.array([large, large]), both, both, np.array(fallback), both)
-        return shrunk_kinds(search._one_of_each, kinds, layout, both).tolist()
+        return shrunk_kinds(search._search.one_of_each, kinds, layout, both).tolist()
 
     assert shrunk() == [small, small]
     assert shrunk(fallback=(1, -1)) == [small, medium]
@@ -158,8 +159,10 @@ def test_node_shrinks_to_the_cheapest_kind_with_room_for_its_pods_and_those_of_a
 @pytest.mark.usefixtures("one_order")
 def test_search_ends_with_small_nodes_even_if_it_was_offered_only_large_ones():
     search = search_of(case_of("x", app("web", 500, "aa")))
-    candidates = search._filled(np.array([2, 2]), np.array([0, 0, 1]), np.ones(3))
-    assert search._answer(search._shrunk_and_verified(candidates), 0).nodes["instance_type"].tolist() == ["small"]
+    candidates = search._search._filled(np.array([2, 2]), np.array([0, 0, 1]), np.ones(3))
+    assert search._answer(verified_nodes.shrink_and_verify(search._search, candidates), 0).nodes[
+        "instance_type"
+    ].tolist() == ["small"]
 
 
 @pytest.mark.long
@@ -168,7 +171,7 @@ def test_search_ends_with_small_nodes_even_if_it_was_offered_only_large_ones():
     [([[1, 1, 1]], [0, 1, 0]), ([[0, 0, 1]], [0, 0, 1]), ([[1, 0, 0], [0, 0, 1]], [1, 0, 1])],
 )
 def test_group_gets_the_cheapest_type_that_all_pods_can_use_or_else_more_types(allowed, expected):
-    groups = GroupTypes(search_of(case_of("x", app("web", 500, "a")))._offers.kinds)
+    groups = GroupTypes(search_of(case_of("x", app("web", 500, "a")))._search.offers.kinds)
     supply = np.array([[0.25], [0.5], [1]])
     found = groups.cheapest(np.array([1.1, 2, 4.1]), supply, np.full(3, 4.0), np.array(allowed, dtype=bool), 1)
     assert found.tolist() == expected

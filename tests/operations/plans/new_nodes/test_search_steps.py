@@ -9,10 +9,11 @@ import pytest
 
 from k8slab.domain.notices import Notice
 from k8slab.operations.plans.effort import Effort
-from k8slab.operations.plans.new_nodes import cheapest
-from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, Survive, _lost_runs
+from k8slab.operations.plans.new_nodes import node_search, verified_nodes
+from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, _lost_runs
 from k8slab.operations.plans.new_nodes.left_out import _saving
 from k8slab.operations.plans.new_nodes.node_kinds import Offer
+from k8slab.operations.plans.new_nodes.node_search import Survive
 from k8slab.operations.plans.new_nodes.shrinking import Kinds, Layout, shrunk_kinds
 from k8slab.operations.plans.new_nodes.type_limit import GroupTypes
 from k8slab.operations.plans.settled import Settled
@@ -45,12 +46,12 @@ def crowded():
 
 @pytest.fixture(scope="module")
 def candidates(crowded):
-    return crowded._filled(ints(0, 1, 2), ints(1, 1, 0), np.ones(3))
+    return crowded._search._filled(ints(0, 1, 2), ints(1, 1, 0), np.ones(3))
 
 
 @pytest.fixture(scope="module")
 def answer(crowded, candidates):
-    return crowded._answer(crowded._verified(candidates), 0.25)
+    return crowded._answer(verified_nodes.verify(crowded._search, candidates), 0.25)
 
 
 @pytest.mark.long
@@ -98,9 +99,12 @@ def test_kinds_of_a_plan_include_its_spare_nodes(crowded, answer):
 
 @pytest.mark.parametrize(("economical", "cheap", "expected"), [(0, 0, [0, 2]), (2, 0, [0, 1, 2]), (0, 2, [0, 1, 2])])
 def test_promising_kinds_are_the_most_economical_and_the_cheapest(economical, cheap, expected, crowded, monkeypatch):
-    monkeypatch.setattr(cheapest, "_ECONOMICAL_KINDS", economical)
-    monkeypatch.setattr(cheapest, "_CHEAP_KINDS", cheap)
-    assert np.flatnonzero(crowded._promising_kinds(crowded._one_of_each, np.array([3.0, 2, 1]))).tolist() == expected
+    monkeypatch.setattr(node_search, "_ECONOMICAL_KINDS", economical)
+    monkeypatch.setattr(node_search, "_CHEAP_KINDS", cheap)
+    assert (
+        np.flatnonzero(crowded._search._promising_kinds(crowded._search.one_of_each, np.array([3.0, 2, 1]))).tolist()
+        == expected
+    )
 
 
 @pytest.mark.parametrize(
@@ -110,7 +114,7 @@ def test_spare_kinds_are_the_most_economical_up_to_shares_of_the_highest_price(c
     # Half of the price of a large node buys only a small one. Half of that of a medium node buys none.
     search = copy(crowded)
     search._chosen_kinds = ints(chosen)
-    search._kind_economy = np.array(economy)
+    search._search.kind_economy = np.array(economy)
     assert search._spare_kinds().tolist() == expected
 
 
@@ -127,26 +131,26 @@ def search():
 
 @pytest.mark.long
 def test_filters_add_a_node_for_the_pod_that_they_reject_and_that_node_shrinks(search):
-    candidates = search._filled(ints(1, 1), ints(0, 1, 0), np.ones(3))
+    candidates = search._search._filled(ints(1, 1), ints(0, 1, 0), np.ones(3))
 
     def overfull():
         return candidates._replace(packing=candidates.problem.packing(ints(0, 0, 0), ints(1, 0) == 1, 0))
 
-    verified = search._verified(overfull())
+    verified = verified_nodes.verify(search._search, overfull())
     assert (verified.node_of().tolist(), verified.diverged.tolist()) == ([0, 0, 1], [0, 1])
-    assert search._shrunk_and_verified(overfull()).rank() == (0, 0, 0.29)
+    assert verified_nodes.shrink_and_verify(search._search, overfull()).rank() == (0, 0, 0.29)
 
 
 def test_largest_first_opens_the_most_expensive_candidate(search):
     search = copy(search)
-    search._candidate_counts = ints(3, 2, 1)
-    assert search._largest_first().rank() == (0, 0, 0.36)
+    search._search.candidate_counts = ints(3, 2, 1)
+    assert search._search.largest_first().rank() == (0, 0, 0.36)
 
 
 def shrunk(search, kinds, node_of, *, fallback=(-1, -1, -1), domain=(0, 1, 2), limit=(9, 9, 9), opened=(0, 1, 2)):
     layout = Layout(ints(*kinds), ints(*opened), ints(*node_of), ints(*fallback), ints(*domain))
-    offered = Kinds(search._price, ints(0, 0, 0), ints(0, 1, 2), ints(*limit))
-    return shrunk_kinds(search._one_of_each, offered, layout, layout.opened).tolist()
+    offered = Kinds(search._search.price, ints(0, 0, 0), ints(0, 1, 2), ints(*limit))
+    return shrunk_kinds(search._search.one_of_each, offered, layout, layout.opened).tolist()
 
 
 def test_most_expensive_node_shrinks_first_and_frees_a_node_of_its_type(search):
@@ -169,10 +173,10 @@ def test_saving_of_another_search_is_unknown_if_it_keeps_other_nodes(search):
 def test_pod_that_is_tied_to_its_zone_is_the_only_one_stranded():
     case = case_of("xy", app("db", 2000, "a", zone="x"), app("web", 2000, "b"))
     search = search_of(case, types=[MEDIUM], survive=Survive.ZONE)
-    candidates = search._filled(ints(0, 1), ints(1, 1), np.ones(2))
-    verified = search._verified(candidates)
+    candidates = search._search._filled(ints(0, 1), ints(1, 1), np.ones(2))
+    verified = verified_nodes.verify(search._search, candidates)
     assert candidates.rank() == verified.rank() == (0, 1, 0.38)
-    assert search._offers.cluster.subject(candidates.rows[verified.stranded[0]]) == "default/db"
+    assert search._search.offers.cluster.subject(candidates.rows[verified.stranded[0]]) == "default/db"
 
 
 def test_types_are_counted_by_group_or_else_by_role_and_not_by_zone():

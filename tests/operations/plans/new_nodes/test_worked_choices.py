@@ -6,8 +6,10 @@ import numpy as np
 import pytest
 
 from k8slab.operations.plans.effort import Effort
-from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, Survive
+from k8slab.operations.plans.new_nodes import verified_nodes
+from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes
 from k8slab.operations.plans.new_nodes.current_nodes import CurrentNodes
+from k8slab.operations.plans.new_nodes.node_search import Survive
 from k8slab.operations.plans.new_nodes.type_limit import GroupTypes
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
@@ -54,34 +56,36 @@ def test_six_cpus_get_a_small_and_a_medium_node(plan):
 
 
 def test_rank_counts_the_pods_without_a_node(search):
-    candidates = search._filled(ints(1), ints(0, 1, 0), np.ones(3))
-    verified = search._verified(candidates)
+    candidates = search._search._filled(ints(1), ints(0, 1, 0), np.ones(3))
+    verified = verified_nodes.verify(search._search, candidates)
     assert candidates.rank() == verified.rank() == (1, 0, 0.19)
     assert (sorted(verified.node_of()), len(verified.diverged)) == ([-1, 0, 0], 0)
 
 
 def test_half_empty_node_shrinks_and_the_full_one_does_not(search):
-    candidates = search._filled(ints(1, 1), ints(0, 2, 0), np.ones(3))
-    assert search._shrunk_and_verified(candidates).rank() == (0, 0, 0.29)
+    candidates = search._search._filled(ints(1, 1), ints(0, 2, 0), np.ones(3))
+    assert verified_nodes.shrink_and_verify(search._search, candidates).rank() == (0, 0, 0.29)
 
 
 @pytest.mark.parametrize(("limit", "opened"), [(3, [0, 3]), (2, [3, 0])])
 def test_second_search_starts_from_the_current_nodes_if_their_limit_allows(limit, opened, cluster):
     search = search_of(cluster, SMALL, replace(MEDIUM, limit=limit))
-    search._candidate_counts = ints(4, 1)
-    candidates = search._like_current_nodes()
+    search._search.candidate_counts = ints(4, 1)
+    candidates = search._search.like_current_nodes()
     assert np.bincount(candidates.kinds[candidates.packing.is_open], minlength=2).tolist() == opened
 
 
 def test_economy_is_the_price_of_all_pods_but_at_least_that_of_one_node(search):
-    assert search._economy(search._one_of_each, np.ones(3, dtype=bool)) == pytest.approx([0.3, 0.285, 0.36])
+    assert search._search._economy(search._search.one_of_each, np.ones(3, dtype=bool)) == pytest.approx(
+        [0.3, 0.285, 0.36]
+    )
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("plan")
 def test_single_type_is_chosen_among_the_used_types_and_among_all(search):
     # One large node costs 0.36, two medium ones 0.38, and three small ones 0.30.
-    choices = search._type_choices(GroupTypes(search._offers.kinds), ints(1, 2), 1)
+    choices = search._type_choices(GroupTypes(search._search.offers.kinds), ints(1, 2), 1)
     assert [choice.tolist() for choice in choices] == [[False, False, True], [True, False, False]]
 
 
@@ -131,6 +135,6 @@ def test_node_stays_only_for_the_pod_that_no_type_holds():
 def test_only_the_pod_that_may_leave_its_zone_gets_room_in_the_other():
     case = case_of("xy", app("db", 2000, "a", zone="x"), app("web", 2000, "b"))
     search = search_of(Settled(what_if(case)._baseline()), SMALL, survive=Survive.ZONE)
-    found = search._first_demands(search._one_of_each)
-    assert search._cover(found).counts.tolist() == [1, 1]
+    found = search._search.first_demands(search._search.one_of_each)
+    assert search._search._cover(found).counts.tolist() == [1, 1]
     assert search.plan().stranded == ["default/db-0"]

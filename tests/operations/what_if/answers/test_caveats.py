@@ -4,7 +4,7 @@ import pytest
 
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.operations.what_if import caveats
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.pool_limits import full_pools, limits_by_pool
 from k8slab.operations.what_if.relevance import Touched
 from tests.support.kubernetes import autoscaled

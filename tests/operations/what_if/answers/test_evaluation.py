@@ -10,8 +10,9 @@ import k8slab
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, UnknownName
+from k8slab.operations.what_if.baseline import node_autoscaler_name
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Evaluation, _autoscaler_name
+from k8slab.operations.what_if.evaluation import Evaluation
 from k8slab.operations.what_if.outcomes import Outcome
 from k8slab.operations.what_if.questions import _time_of
 from k8slab.operations.what_if.reasons import Cause
@@ -62,7 +63,7 @@ def test_caveats_follow_the_question_and_the_dump(objects, change, lacks_room, e
 def test_node_autoscaler_acts_only_on_request_and_a_pod_autoscaler_never(objects, name):
     baseline = baseline_of(*objects, *running("Deployment", "web", "aa"), stored(autoscaler()))
     assert baseline.adoption.autoscalers == ()
-    assert _autoscaler_name(evaluation_of(baseline, with_autoscalers=True).as_baseline().adoption) == name
+    assert node_autoscaler_name(evaluation_of(baseline, with_autoscalers=True).as_baseline().adoption) == name
 
 
 def test_change_warns_only_about_what_it_adds():

@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.removals import _quota_refusal, unevaluated_moves
 from tests.support.kubernetes.applications import named
 from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, quota, running

@@ -40,7 +40,7 @@ def counted(rows):
 def test_first_cycle_equals_the_recording(name, monkeypatch):
     # Further cycles and orders of placement take most of the time, and the recording has neither.
     monkeypatch.setattr("k8slab.operations.what_if.applying.descheduling.run_later_cycle", lambda *_: False)
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
     case = CASES[name]
     answer = k8slab.ClusterWhatIf(snapshot(case["objects"], case["now"]), progress=False).apply(case["policy"])
     expected = {(row["workload"], row["node"], row["strategy"]): row["count"] for row in case["expected"]["evictions"]}

@@ -24,7 +24,7 @@ IN_RACK = {"required-topology": "rack"}
 @pytest.fixture(autouse=True)
 def one_order(monkeypatch):
     """Kueue has chosen the nodes, so further orders of placement only take time."""
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
+    monkeypatch.setattr("k8slab.operations.what_if.baseline._MAX_ORDERS", 1)
 
 
 def racks(*levels, **spec):

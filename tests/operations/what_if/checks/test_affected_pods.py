@@ -5,9 +5,9 @@ import copy
 import pytest
 
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks, is_queue_name
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 
 INJECT = "sidecar.istio.io/inject"

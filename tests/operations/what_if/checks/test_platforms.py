@@ -4,6 +4,7 @@ import pandas as pd
 import pytest
 
 from k8slab.domain.cluster.pod_spec import PLAIN, PodSpec
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.checks.platforms import (
     Landing,
     Origins,
@@ -11,7 +12,6 @@ from k8slab.operations.what_if.checks.platforms import (
     findings_of_removals,
     platform_findings,
 )
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import dump_of
 from tests.support.kubernetes.simulated_changes import simulated

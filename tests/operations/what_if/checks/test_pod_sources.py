@@ -5,9 +5,9 @@ import pytest
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.pruning import redact
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.outcomes import RUNNING, Pod
 from k8slab.simulation.adoption.server_admission import ServerAdmission
 from tests.support.kubernetes.applications import named

@@ -6,8 +6,8 @@ from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.quota import ExceededQuota
 from k8slab.domain.cluster.pod_spec import HOSTNAME, ZONE
 from k8slab.experiments.progress import progress_bar
+from k8slab.operations.what_if.baseline import adopt_for_steady_state
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
 from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.reasons import Cause, Reason
