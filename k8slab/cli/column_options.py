@@ -1,5 +1,6 @@
 """The options that give the columns and units of a table."""
 
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 import typer
@@ -19,6 +20,19 @@ WorkloadUnits = Annotated[Texts, _option("--workload-unit", "UNIT", "Its unit, a
 UsageColumns = Annotated[Texts, _option("--usage-column", "HEADING", "A column of the usage, as in time=t")]
 UsageUnits = Annotated[Texts, _option("--usage-unit", "UNIT", "Its unit, as in time=ms")]
 UsageRows = Annotated[Texts, _option("--usage-where", "VALUE", "Read only such rows, as in metric=cpu", "HEADING")]
+
+
+@dataclass(frozen=True)
+class UsageTableOptions:
+    """The options that describe a table of usage."""
+
+    usage_column: UsageColumns = None
+    usage_unit: UsageUnits = None
+    usage_where: UsageRows = None
+
+    def mapping(self) -> dict[str, Any]:
+        """Return the given arguments `columns`, `units` and `where`."""
+        return read_mapping("--usage-", self.usage_column, self.usage_unit, self.usage_where)
 
 
 def read_mapping(prefix: str, columns: Texts, units: Texts, where: Texts = None) -> dict[str, Any]:

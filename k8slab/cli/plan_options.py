@@ -48,90 +48,83 @@ def _option(name: str, text: str, metavar: str | None = None) -> Any:
     return typer.Option(name, metavar=metavar, help=text, rich_help_panel="Plans", show_default=False)
 
 
-ConsolidateOption = Annotated[
-    bool, _option("--consolidate", "Find the most nodes that can go together, or with --catalogue the most cost.")
-]
-CheapestNodesOption = Annotated[
-    Path | None, _option("--cheapest-nodes", "Find the cheapest new nodes among these instance types.", "FILE")
-]
-MakeRoomOption = Annotated[
-    str | None,
-    _option("--make-room", "Find the fewest moves that let this Pending pod, gang or manifest file fit.", "NAME"),
-]
-HeadroomOption = Annotated[
-    str | None, _option("--headroom", "Keep this share of the nodes' CPU and memory free, as in 20%.", "SHARE")
-]
-SurviveOption = Annotated[str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")]
-RequestsOption = Annotated[
-    list[str] | None,
-    _option(
-        "--requests",
-        "Plan with other requests: the VPAs' recommendations, or usage from a file or from the URL "
-        "of Prometheus. Or, once for each resource, a saved range query as in cpu=FILE. Usage over time is replayed.",
-        "vpa|SOURCE",
-    ),
-]
-PercentileOption = Annotated[
-    str | None, _option("--percentile", "Request this percentile of the usage, as in 95 or cpu=95. Default: 100.", "P")
-]
-MarginOption = Annotated[
-    str | None, _option("--margin", "Add this share to the usage, as in 15% or memory=15%.", "SHARE")
-]
-FloorOption = Annotated[
-    str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
-]
-ExcludeOption = Annotated[
-    list[str] | None, _option("--exclude", "Keep the requests of these workloads, as in shop/web,ml/*.", "NAMES")
-]
-HistoryOption = Annotated[str | None, _option("--history", "Query this period, or START/END. Default: 7d.", "PERIOD")]
-SelectorOption = Annotated[str | None, _option("--selector", 'Query these series, as in cluster="prod".', "LABELS")]
-HeaderOption = Annotated[list[str] | None, _option("--header", "Send this header to Prometheus.", "NAME:VALUE")]
-TokenOption = Annotated[Path | None, _option("--token-file", f"The token for Prometheus. Default: ${_TOKEN}.", "FILE")]
-QueryTimeoutOption = Annotated[
-    str | None, _option("--query-timeout", "Wait this long for each answer of Prometheus. Default: 125s.", "DURATION")
-]
-ScriptOption = Annotated[Path | None, _option("--script", "Write the commands of a verified plan here.", "FILE")]
-MaxTypesOption = Annotated[
-    int | None, _option("--max-types", "Choose at most this many instance types for each node group.", "N")
-]
-MoveLocalDataOption = Annotated[bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")]
-AllowOption = Annotated[
-    list[str] | None,
-    _option(
-        "--allow",
-        "Let a plan use these: other-architecture, other-os, virtual-node, and for new nodes burstable and special.",
-        "KINDS",
-    ),
-]
-EffortOption = Annotated[float | None, _option("--effort", "Multiply the length of the search. Default: 1.", "FACTOR")]
-
-
 @dataclass(frozen=True)
 class PlanOptions:
-    """The values of the options. `catalogue`, `namespace` and `accept` also apply to other questions."""
+    """The options of a plan. The fields after `script` are options of other groups, which also apply to a plan."""
 
-    consolidate: bool
-    cheapest_nodes: Path | None
-    make_room: str | None
-    headroom: str | None
-    survive: str | None
-    requests: list[str] | None
-    move_local_data: bool
-    effort: float | None
-    catalogue: Path | None
-    namespace: str | None
-    allow: list[str] | None = None
-    percentile: str | None = None
-    margin: str | None = None
-    floor: str | None = None
-    max_types: int | None = None
+    consolidate: Annotated[
+        bool, _option("--consolidate", "Find the most nodes that can go together, or with --catalogue the most cost.")
+    ] = False
+    cheapest_nodes: Annotated[
+        Path | None, _option("--cheapest-nodes", "Find the cheapest new nodes among these instance types.", "FILE")
+    ] = None
+    make_room: Annotated[
+        str | None,
+        _option("--make-room", "Find the fewest moves that let this Pending pod, gang or manifest file fit.", "NAME"),
+    ] = None
+    headroom: Annotated[
+        str | None, _option("--headroom", "Keep this share of the nodes' CPU and memory free, as in 20%.", "SHARE")
+    ] = None
+    survive: Annotated[
+        str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")
+    ] = None
+    requests: Annotated[
+        list[str] | None,
+        _option(
+            "--requests",
+            "Plan with other requests: the VPAs' recommendations, or usage from a file or from the URL "
+            "of Prometheus. Or, once for each resource, a saved range query as in cpu=FILE. Usage over "
+            "time is replayed.",
+            "vpa|SOURCE",
+        ),
+    ] = None
+    move_local_data: Annotated[
+        bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")
+    ] = False
+    effort: Annotated[float | None, _option("--effort", "Multiply the length of the search. Default: 1.", "FACTOR")] = (
+        None
+    )
+    allow: Annotated[
+        list[str] | None,
+        _option(
+            "--allow",
+            "Let a plan use these: other-architecture, other-os, virtual-node, and for new nodes "
+            "burstable and special.",
+            "KINDS",
+        ),
+    ] = None
+    percentile: Annotated[
+        str | None,
+        _option("--percentile", "Request this percentile of the usage, as in 95 or cpu=95. Default: 100.", "P"),
+    ] = None
+    margin: Annotated[
+        str | None, _option("--margin", "Add this share to the usage, as in 15% or memory=15%.", "SHARE")
+    ] = None
+    floor: Annotated[
+        str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
+    ] = None
+    max_types: Annotated[
+        int | None, _option("--max-types", "Choose at most this many instance types for each node group.", "N")
+    ] = None
+    exclude: Annotated[
+        list[str] | None, _option("--exclude", "Keep the requests of these workloads, as in shop/web,ml/*.", "NAMES")
+    ] = None
+    history: Annotated[str | None, _option("--history", "Query this period, or START/END. Default: 7d.", "PERIOD")] = (
+        None
+    )
+    selector: Annotated[str | None, _option("--selector", 'Query these series, as in cluster="prod".', "LABELS")] = None
+    header: Annotated[list[str] | None, _option("--header", "Send this header to Prometheus.", "NAME:VALUE")] = None
+    token_file: Annotated[
+        Path | None, _option("--token-file", f"The token for Prometheus. Default: ${_TOKEN}.", "FILE")
+    ] = None
+    query_timeout: Annotated[
+        str | None,
+        _option("--query-timeout", "Wait this long for each answer of Prometheus. Default: 125s.", "DURATION"),
+    ] = None
+    script: Annotated[Path | None, _option("--script", "Write the commands of a verified plan here.", "FILE")] = None
+    catalogue: Path | None = None
+    namespace: str | None = None
     accept: list[str] | None = None
-    exclude: list[str] | None = None
-    history: str | None = None
-    selector: str | None = None
-    header: list[str] | None = None
-    token_file: Path | None = None
-    query_timeout: str | None = None
     usage_column: list[str] | None = None
     usage_unit: list[str] | None = None
     usage_where: list[str] | None = None
@@ -212,8 +205,8 @@ class PlanOptions:
         return found
 
     def _given(self) -> dict[str, Any]:
-        """Return the options that the user has given, by name."""
-        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        """Return the options that the user has given for the question, by name."""
+        values = {field.name: getattr(self, field.name) for field in fields(self) if field.name != "script"}
         return {name: value for name, value in values.items() if value is not None and value is not False}
 
 
