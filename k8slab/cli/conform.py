@@ -11,6 +11,7 @@ import typer
 
 from k8slab.cli.console import plain, print_json, print_message, report_spinner
 from k8slab.cli.options import JsonOption, out_option
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.errors import InputError
 from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
@@ -86,15 +87,15 @@ def conform_command(
     _check_outputs(runner.case_files(files), actual, report)
     with _actual_lines(actual, chosen.verdicts) as on_case:
         result = runner.conform(chosen, files, on_case=on_case)
-    if report is not None:
-        with report_spinner():
-            result.to_html(report)
+    with EarlyAnswer(as_json=as_json) as early:
+        early.show(_show_conformance, result, show)
+        if report is not None:
+            with report_spinner():
+                result.to_html(report)
     if as_json:
         differences = [{"id": case, "difference": str(difference)} for case, difference in result.differences()]
         counts = {name: {"passed": passed, "total": total} for name, (passed, total) in result.categories().items()}
         print_json(ok=result.ok, passed=result.passed, failed=result.failed, categories=counts, differences=differences)
-    else:
-        _show_conformance(result, show)
     if not result.ok:
         raise typer.Exit(1)
 

@@ -66,10 +66,14 @@ def _json_value(value: Any) -> Any:
     return str(value) if isinstance(value, Path) else value
 
 
-def show_answer(answer: str, report: Path | None, explorer: Path | None = None) -> None:
-    """Print the conclusion of a run, and the paths of its report and explorer."""
+def show_answer(answer: str) -> None:
+    """Print the conclusion of a run."""
+    Console().print(plain(f"\n{answer}"))
+
+
+def show_paths(report: Path | None, explorer: Path | None = None) -> None:
+    """Print the paths of a run's report and explorer."""
     console = Console()
-    console.print(plain(f"\n{answer}"))
     if report is not None:
         console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold")), soft_wrap=True)
     if explorer is not None:

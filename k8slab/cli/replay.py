@@ -7,9 +7,10 @@ from typing import Annotated, Any
 import typer
 
 from k8slab.cli.column_options import UsageTableOptions
-from k8slab.cli.console import report_spinner
+from k8slab.cli.console import report_spinner, show_paths
 from k8slab.cli.loading import importing
 from k8slab.cli.option_groups import with_option_groups
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.cli.output.replay_output import explain_jobs, print_replay_answer, print_replay_json, print_replay_tables
 from k8slab.cli.output.results import (
     REPLAY_FILES,
@@ -38,6 +39,8 @@ lazy from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
 lazy from k8slab.application.jobs.queue_policy import load_queue
 lazy from k8slab.datasets import Trace
 lazy from k8slab.datasets.inputs import read_cluster
+lazy from k8slab.experiments.explain.remedies.result import Remedies
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
 lazy from k8slab.experiments.jobs.replay import replay
 lazy from k8slab.policies.python_file import load_policy
 lazy from k8slab.simulation.jobs.speed_file import load_speed
@@ -120,7 +123,17 @@ def _run(jobs: Trace, arguments: dict[str, Any], options: ReplayOptions, later_f
     """Replay with these arguments, and save and print the result. `later_files` are the remedies and the explorer."""
     has_kueue = bool(arguments["kueue"])
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if has_kueue else []
-    with result_folder(options.out, [*REPLAY_FILES, *kueue_files, *later_files], no_report=options.no_report) as output:
+    explain = partial(explain_jobs, questions=options.explain or [], only_kueue=has_kueue)
+
+    def print_answer(comparison: QueueComparison, tested: Remedies | None) -> None:
+        explanations = explain(comparison)
+        print_replay_tables(comparison, jobs.card.credit, is_resampled=arguments["resample"])
+        print_replay_answer(comparison, explanations, tested)
+
+    with (
+        EarlyAnswer(as_json=options.as_json) as early,
+        result_folder(options.out, [*REPLAY_FILES, *kueue_files, *later_files], no_report=options.no_report) as output,
+    ):
         with partial_result_saved(output, "the tables of the finished queues", (Interrupted, UnknownName)):
             comparison = replay(jobs, **arguments)
         files = comparison.write_tables(output)
@@ -128,17 +141,16 @@ def _run(jobs: Trace, arguments: dict[str, Any], options: ReplayOptions, later_f
             tested = None
             if options.remedies:
                 tested = write_remedies(comparison, output, files, options.max_runs, options.workers)
+            early.show(print_answer, comparison, tested)
             with report_spinner():
                 if not options.no_report:
                     files["report"] = output.write_text(REPORT, comparison._report_html(tested))
                 if options.explore:
                     files["explorer"] = write_explorer(output, comparison.explore())
-    explanations = explain_jobs(comparison, options.explain or [], only_kueue=has_kueue)
     if options.as_json:
-        print_replay_json(comparison, explanations, tested, files, is_resampled=arguments["resample"])
+        print_replay_json(comparison, explain(comparison), tested, files, is_resampled=arguments["resample"])
     else:
-        print_replay_tables(comparison, jobs.card.credit, is_resampled=arguments["resample"])
-        print_replay_answer(comparison, explanations, tested, files)
+        show_paths(files.get("report"), files.get("explorer"))
 
 
 def _replay_suite(context: typer.Context, options: ReplayOptions) -> None:

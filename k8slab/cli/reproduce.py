@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer
+from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer, show_paths
 from k8slab.cli.options import (
     JsonOption,
     NoReportOption,
@@ -17,6 +17,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.cli.output.results import (
     REPORT,
     REPRODUCTION_FILES,
@@ -118,11 +119,12 @@ def reproduce_command(
         print_message(
             "no --data: using the embedded workload, which resembles the published trace but is not identical"
         )
-    with result_folder(out, REPRODUCTION_FILES, no_report=no_report) as output:
+    with EarlyAnswer(as_json=as_json) as early, result_folder(out, REPRODUCTION_FILES, no_report=no_report) as output:
         result = reproduce_fgd(
             data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
         )
         written = result.write_tables(output)
+        early.show(_print_summary, result)
         report = None
         if not no_report:
             with report_spinner():
@@ -133,12 +135,12 @@ def reproduce_command(
     if as_json:
         print_json(answer=result.answer(), results=result.results, folder=out, manifest=result.manifest())
     else:
-        _print_summary(result, report)
+        show_paths(report)
 
 
-def _print_summary(result: Reproduction, report: Path | None) -> None:
+def _print_summary(result: Reproduction) -> None:
     runs = result.results
     means = runs.groupby(["trace", "policy"])["alloc_100"].mean().unstack()
     cells = (100 - means.loc[runs["trace"].unique(), runs["policy"].unique()]).map("{:.2f}".format)
     print_table(cells.rename(columns=short_name).reset_index(names="unallocated GPUs (%)"))
-    show_answer(result.answer(), report)
+    show_answer(result.answer())

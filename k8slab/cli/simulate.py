@@ -12,7 +12,16 @@ from k8slab.cli.column_options import (
     UsageUnits,
     read_mapping,
 )
-from k8slab.cli.console import plain, print_file, print_json, print_message, print_table, report_spinner, show_answer
+from k8slab.cli.console import (
+    plain,
+    print_file,
+    print_json,
+    print_message,
+    print_table,
+    report_spinner,
+    show_answer,
+    show_paths,
+)
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import (
     ExploreOption,
@@ -26,6 +35,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.cli.output.results import (
     REPORT,
     explorer_files,
@@ -181,13 +191,17 @@ def simulate_command(
     optional_files += explorer_files(explore)
     if against is not None:
         optional_files.append(_DIFFERENCES)
-    with result_folder(out, [*names, *optional_files], no_report=no_report) as output:
+    with (
+        EarlyAnswer(as_json=as_json) as early,
+        result_folder(out, [*names, *optional_files], no_report=no_report) as output,
+    ):
         with partial_result_saved(output, "the tables up to the interruption", (Interrupted,), suffix=suffix):
             run = loaded.simulation.run(loaded.until)
         files = run.write_tables(output, suffix=suffix)
         with saved_on_interrupt(output, "the tables of the finished run", [*optional_files, *report_files(no_report)]):
             other = None if second is None else _write_differences(run, second, output, files, seeds, workers)
             tested = write_remedies(run, output, files, max_runs, workers) if remedies else None
+            early.show(_print_summary, run, other, tested)
             with report_spinner():
                 if not no_report:
                     sections = [] if tested is None else tested.sections()
@@ -197,7 +211,7 @@ def simulate_command(
     if as_json:
         print_json(**_as_json(run, other, files), **remedies_document(tested))
     else:
-        _print_summary(run, other, tested, files)
+        show_paths(files.get("report"), files.get("explorer"))
 
 
 def _write_differences(
@@ -238,7 +252,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
     return document
 
 
-def _print_summary(run: Run, other: Counterfactual | None, remedies: Remedies | None, files: dict[str, Path]) -> None:
+def _print_summary(run: Run, other: Counterfactual | None, remedies: Remedies | None) -> None:
     if other is None:
         print_table(run.table())
     else:
@@ -250,4 +264,4 @@ def _print_summary(run: Run, other: Counterfactual | None, remedies: Remedies | 
             f"The summary below, the plots and the event tables show only seed {run.simulation.seed}."
         )
     print_remedies(remedies)
-    show_answer(run.answer(), files.get("report"), files.get("explorer"))
+    show_answer(run.answer())

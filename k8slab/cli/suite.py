@@ -8,9 +8,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer
+from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer, show_paths
 from k8slab.cli.options import seed_range
-from k8slab.cli.output.results import REPORT, partial_result_saved, result_folder, saved_on_interrupt
+from k8slab.cli.output.early_answer import EarlyAnswer
+from k8slab.cli.output.results import REPORT, partial_result_saved, report_files, result_folder, saved_on_interrupt
 from k8slab.domain.notices import collected_warnings, warn_of_input
 from k8slab.errors import InputError
 lazy from k8slab.datasets.suites.catalog import load_suite
@@ -47,15 +48,20 @@ def suite_command(
     out = Path(options["out"])
     count = options["seeds"] if _is_given(context, "seeds") else suite.seeds
     seeds = seed_range(options["seed"], count, options["workers"])
-    with result_folder(out, _FILES, no_report=options["no_report"]) as output:
+    with (
+        EarlyAnswer(as_json=options["as_json"]) as early,
+        result_folder(out, _FILES, no_report=options["no_report"]) as output,
+    ):
         with partial_result_saved(output, "the tables of the finished seeds"):
             # A suite has one metric, so the last --metric counts.
             ranking = {"metric": options["metric"][-1] if options["metric"] else None, "better": options["better"]}
             result = _without_repeated_warnings(partial(run, suite=suite, seeds=seeds, **ranking))
         files = result.write_tables(output)
-        if not options["no_report"]:
-            with saved_on_interrupt(output, "the tables", [REPORT]), report_spinner():
-                files["report"] = output.write_text(REPORT, result._report_html())
+        with saved_on_interrupt(output, "the tables", report_files(options["no_report"])):
+            early.show(_print_summary, result)
+            if not options["no_report"]:
+                with report_spinner():
+                    files["report"] = output.write_text(REPORT, result._report_html())
     worst = text.worst_row(result, result.subject)
     # Build the command that repeats only the worst input.
     command = ["k8slab", suite.command, "--suite", f"{suite.name}:{worst.input}"]
@@ -69,9 +75,13 @@ def suite_command(
         repeat = shlex.join(command)
         print_json(answer=result.answer(), **tables, worst_command=repeat, files=files, manifest=result.manifest())
         return
-    print_table(result.table().drop(columns="worst input"))
-    show_answer(result.answer(), files.get("report"))
+    show_paths(files.get("report"))
     print_message(shlex.join(command), "To repeat the worst input: ", style="none")
+
+
+def _print_summary(result: SuiteComparison) -> None:
+    print_table(result.table().drop(columns="worst input"))
+    show_answer(result.answer())
 
 
 def _without_repeated_warnings(run: Callable[[], SuiteComparison]) -> SuiteComparison:

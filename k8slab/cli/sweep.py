@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from k8slab.cli.console import print_json, print_table, report_spinner, show_answer
+from k8slab.cli.console import print_json, print_table, report_spinner, show_answer, show_paths
 from k8slab.cli.options import (
     BetterOption,
     JsonOption,
@@ -19,6 +19,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.cli.output.results import REPORT, result_folder
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
@@ -115,7 +116,10 @@ def sweep_command(
         table["seed"] = seed
     plan = scenario_plan(table, source, folder, grid, seeds)
     question = Question().updated(metric or None, _baseline(baseline or [], plan.grid), better)
-    with result_folder(out, (*SWEEP_FILES, REPORT), no_report=no_report) as output:
+    with (
+        EarlyAnswer(as_json=as_json) as early,
+        result_folder(out, (*SWEEP_FILES, REPORT), no_report=no_report) as output,
+    ):
         with nullcontext() if scheduler is None else connect(scheduler) as client:
             try:
                 result = question.ask(
@@ -123,6 +127,7 @@ def sweep_command(
                 )
             except UnknownName as error:
                 raise InputError(f"{error} (The runs are stored, and will not be repeated.)") from error
+        early.show(_print_summary, result)
         report = None
         if not no_report:
             with report_spinner():
@@ -135,7 +140,7 @@ def sweep_command(
             answer=answer, summary=result.summary(), failures=result.built_failures, folder=out, manifest=manifest
         )
     else:
-        _print_summary(result, report)
+        show_paths(report)
     if len(result.failures):
         raise typer.Exit(1)
 
@@ -154,9 +159,9 @@ def _baseline(texts: list[str], grid: Mapping[str, Sequence[Label]]) -> dict[str
     return values or None
 
 
-def _print_summary(result: Sweep, report: Path | None) -> None:
+def _print_summary(result: Sweep) -> None:
     cells = result.table()
     print_table(cells.head(_MAX_ROWS_PRINTED), len(result.grid))
     if len(cells) > _MAX_ROWS_PRINTED:
         print(f"... and {len(cells) - _MAX_ROWS_PRINTED:,} more rows in summary.csv")
-    show_answer(result.answer(), report)
+    show_answer(result.answer())

@@ -19,9 +19,11 @@ from k8slab.cli.inputs import report_version
 from k8slab.cli.loading import importing
 from k8slab.cli.option_groups import with_option_groups
 from k8slab.cli.options import PolicyOption, seed_option
+from k8slab.cli.output.early_answer import EarlyAnswer
 from k8slab.cli.output.what_if_output import (
     print_answer,
     print_plan,
+    print_report_path,
 )
 from k8slab.cli.plan_options import PlanOptions
 from k8slab.cli.what_if_options import DetailOptions, OutputOptions, QuestionOptions, VerdictOptions, parse_question
@@ -144,7 +146,7 @@ def _invalidate_script(path: Path, dump: list[Path]) -> None:
 def _write_answer(
     answer: Answer, report: Path | None, printed: set[str], *, as_json: bool, verbose: bool
 ) -> dict[str, Any]:
-    """Write the report, print the answer, and return its JSON form. The printed notices are added to `printed`."""
+    """Print the answer, write the report, and return the JSON form. The printed notices are added to `printed`."""
     with importing():
         _ = Plan
 
@@ -152,16 +154,21 @@ def _write_answer(
     if document.get("interrupted"):
         report = None  # Drawing it takes seconds.
     if report is not None:
-        with report_spinner():
-            answer.to_html(report)
+        check_output_file(report)  # Only now are all inputs known, which the report must not replace.
+    with EarlyAnswer(as_json=as_json) as early:
+        if isinstance(answer, Plan):
+            early.show(print_plan, answer, verbose=verbose)
+        else:
+            early.show(print_answer, answer, verbose=verbose)
+        if not as_json:
+            printed.update(map(str, answer.unevaluated), answer.caveats())
+        if report is not None:
+            with report_spinner():
+                answer.to_html(report)
     if as_json:
         print(json.dumps({**document, "report": None if report is None else str(report)}, indent=2))
-    else:
-        if isinstance(answer, Plan):
-            print_plan(answer, report, verbose=verbose)
-        else:
-            print_answer(answer, report, verbose=verbose)
-        printed.update(map(str, answer.unevaluated), answer.caveats())
+    elif report is not None:
+        print_report_path(answer, report, verbose=verbose)
     return document
 
 

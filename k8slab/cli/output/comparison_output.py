@@ -32,8 +32,8 @@ def print_document(result: Comparison, files: Mapping[str, Path]) -> None:
     print_json(**document)
 
 
-def print_summary(result: Comparison, report: Path | None) -> None:
-    """Print the ranking, the conclusion, its caveats and the path of the report."""
+def print_summary(result: Comparison) -> None:
+    """Print the ranking, the conclusion and its caveats."""
     notes = []
     if result.leading_metrics:  # The gaps and the notes are about the headline metric.
         print_table(result.table())
@@ -45,4 +45,4 @@ def print_summary(result: Comparison, report: Path | None) -> None:
             notes.append(f"{node_order} Use --node-order shuffled to average over node orders.")
     if result.gpu_model == "pooled":
         notes.append(gpu_model_note(result))
-    show_answer("\n\n".join(filter(None, [result.text, *notes])), report)
+    show_answer("\n\n".join(filter(None, [result.text, *notes])))

@@ -85,11 +85,9 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
         print_table(means_table(study_of(comparison), comparison.leading_metrics, comparison.leading_metrics))
 
 
-def print_replay_answer(
-    comparison: QueueComparison, explanations: Sequence[str], remedies: Remedies | None, files: Mapping[str, Path]
-) -> None:
+def print_replay_answer(comparison: QueueComparison, explanations: Sequence[str], remedies: Remedies | None) -> None:
     """Print the explanations, the tested remedies and the answer."""
     for text in explanations:
         Console().print(plain(f"\n{text}"))
     print_remedies(remedies)
-    show_answer(comparison.answer(), files.get("report"), files.get("explorer"))
+    show_answer(comparison.answer())

@@ -20,7 +20,7 @@ _MAX_WORKLOADS: Final = 8
 _VERDICT_STYLES: Final = {"safe": "bold", "unsafe": "bold red", "not evaluated": "bold yellow"}
 
 
-def print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None:
+def print_answer(answer: Answer, *, verbose: bool) -> None:
     """Print the verdict, the findings and the notices. The tables of details need `verbose`."""
     console = Console(soft_wrap=True)
     console.print(plain(answer.headline), style=_VERDICT_STYLES[answer.verdict])
@@ -39,12 +39,20 @@ def print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None:
             _print_section(console, section)
     if notes := answer._answer_notes:
         console.print(plain("\n" + "\n".join(notes)))
-    hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
-    if report is not None:
-        console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold"), hint))
 
 
-def print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
+def print_report_path(answer: Answer, report: Path, *, verbose: bool) -> None:
+    """Print the last line, once the report is written."""
+    path = plain(report).plain, "bold"
+    if isinstance(answer, Plan):
+        line = Text.assemble("Report: ", path)
+    else:
+        has_more = not verbose and any(section.is_detail for section in sections(answer))
+        line = Text.assemble("\nReport: ", path, " (--verbose prints its tables)" if has_more else "")
+    Console(soft_wrap=True).print(line)
+
+
+def print_plan(plan: Plan, *, verbose: bool) -> None:
     """Print the overview, every reason for a failure, and the commands. The rest needs `verbose`."""
     console = Console(soft_wrap=True)
     console.print(plain("\n".join(plan.headline_lines)), style=_VERDICT_STYLES[plan.verdict])
@@ -71,8 +79,6 @@ def print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
         notices = [counted(len(plan.caveats()), "notice")] if plan.caveats() else []
         hidden = joined(["the bounds", "the alternatives", "the limits", *notices])
         console.print(plain(f"--verbose prints {hidden}."), style="dim")
-    if report is not None:
-        console.print(Text.assemble("Report: ", (plain(report).plain, "bold")))
 
 
 def _print_findings(console: Console, title: str, groups: list[FindingGroup], *, verbose: bool) -> None:
