@@ -13,7 +13,9 @@ def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
     An option is a field with `Annotated` and a default. The help lists the options in the order of the fields.
     """
     parameters = signature(command).parameters
-    groups = {name: item.annotation for name, item in parameters.items() if is_dataclass(item.annotation)}
+    groups: dict[str, Any] = {
+        name: item.annotation for name, item in parameters.items() if is_dataclass(item.annotation)
+    }
 
     @functools.wraps(command, assigned=("__module__", "__name__", "__qualname__", "__doc__"))
     def run(**values: Any) -> None:
