@@ -102,7 +102,7 @@ def test_file_shows_details_and_follows_the_controls(page, show):
 def test_variants_zoom_together_and_bars_never_overlap(page, show):
     replay = k8slab.replay(until="2d", progress=False)
     show(replay.explore())
-    expect(page.locator("h2")).to_have_text(["fcfs", "easy"])
+    expect(page.locator("h2")).to_contain_text(["fcfs", "easy"])
     bar_counts = "view.panels.map((panel) => panel.lanes.bars.source.data.left.length)"
     before = drawn(page, bar_counts)
     page.mouse.move(*point_at(page, 0.5, 0.5))
@@ -375,21 +375,89 @@ def test_two_runs_show_all_of_14_nodes_on_a_small_screen(page, show):
     assert drawn(page, hidden) == [0, 0, 0]
 
 
-def test_narrow_page_does_not_scroll_sideways(page, show):
+def test_two_runs_with_every_track_are_in_sight_and_their_first_difference_is_marked(page, show):
+    page.set_viewport_size({"width": 1280, "height": 720})
+    run = shrinking_run()
+    faults = [ListedFailures(events=[{"at": 1800, "duration": 600, "node": run.frames.pods["node"].iloc[0]}])]
+    show(run.counterfactual(faults=faults, seeds=1, progress=False).explore())
+    expect(page.locator(".panel .labels").last).to_contain_text("Load: CPU")
+    expect(page.locator(".lanes").last).to_be_in_viewport(ratio=1)
+    assert page.locator(".lanes").last.bounding_box()["height"] > 80
+    expect(page.locator("h2").last).to_contain_text("First difference at 30m")
+    line = page.locator(".lanes .difference").first.bounding_box()
+    assert line["x"] == pytest.approx(point_at(page, 0.5, 0)[0], abs=2)
+    page.click("#difference")
+    assert drawn(page, "[view.range.start, view.cursor, view.range.end]") == [1620, 1800, 1980]
+
+
+def test_narrow_page_has_the_details_in_one_column_with_whole_numbers(page, show):
     page.set_viewport_size({"width": 800, "height": 720})
     show(two_cause_run().explore())
     page.click("#longest")
-    expect(page.locator(".selected")).to_be_visible()
+    expect(page.locator(".selected")).to_be_in_viewport(ratio=1)
+    assert page.locator(".selected").bounding_box()["width"] > 180
+    lines = page.locator("aside .quantity").evaluate_all("all => all.map((one) => one.getClientRects().length)")
+    assert set(lines) == {1}
     hidden = "[...document.querySelectorAll('html, .panel aside')].map((one) => one.scrollWidth - one.clientWidth)"
     assert drawn(page, hidden) == [0, 0]
 
 
-def test_start_delay_is_pale_and_named(page, show):
-    show(start_delays.simulate(start_delays.pods("x", image="small")).explore())
-    expect(page.locator("#legend")).to_contain_text("Pale: start delay")
-    assert drawn(page, "[...view.panels[0].lanes.bars.source.data.fill_alpha]") == pytest.approx([0.4, 1])
-    history = "podDetails(view, view.variants[0], 0).map((line) => line.textContent)"
-    assert "0s: waited 10s for the image small" in drawn(page, history)
+def test_longest_wait_is_the_first_of_the_list(page, show):
+    """`twice` waits 100 s, and 110 s after its preemption. `once` waits 150 s."""
+    pods = {"pod": ["first", "twice", "urgent", "once"], "cpu": 4, "memory": "1Gi", "priority": [0, 0, 9, 0]}
+    times = {"arrival_s": [0, 0, 150, 240], "duration_s": [100, 100, 110, 10]}
+    cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "8Gi"})
+    run = k8slab.Simulation(cluster, k8slab.Workload.from_frame(pods | times)).run(600, progress=False)
+    assert run.frames.pod_intervals.set_index("pod")["wait_s"].idxmax() == "once"
+    show(run.explore())
+    page.click("#longest")
+    expect(page.locator(".selected h3")).to_have_text("twice")
+    expect(page.locator(".longest .item").first).to_contain_text("twice")
+
+
+def test_keys_work_after_other_controls_and_renew_the_tooltip(page, show):
+    show(two_cause_run().explore())
+    shown = "[view.range.start, view.range.end]"
+    page.locator("#slider").fill("700")
+    page.mouse.move(*point_at(page, 0.4, 0.9))
+    expect(page.locator("#tooltip h3")).to_have_text("first")
+    page.focus("#color")
+    page.select_option("#color", "wait")
+    page.keyboard.press("+")
+    assert drawn(page, shown) == pytest.approx([800 / 3, 800])
+    expect(page.locator("#tooltip h3")).to_have_text("late")
+    page.keyboard.press("ArrowLeft")
+    assert drawn(page, shown)[1] < 800
+    page.keyboard.press("ArrowUp")
+    expect(page.locator("#color")).to_have_value("request")
+
+    page.fill("#search", "late")
+    page.keyboard.press("Escape")
+    expect(page.locator("#search")).not_to_be_focused()
+    page.keyboard.press("0")
+    assert drawn(page, shown) == [0, 800]
+
+
+def test_start_delay_is_pale_and_counted_without_the_outage(page, show):
+    pods = start_delays.pods("x", image="small")
+    show(start_delays.simulate(pods, faults=[start_delays.outage(5)]).explore())
+    expect(page.locator("#legend")).to_contain_text("Waits:start delay")
+    expect(page.locator(".totals")).to_contain_text("Total start delay15s")
+    bars = "view.panels[0].lanes.bars.source.data"
+    assert drawn(page, f"[...{bars}.left]") == [0, 5, 15, 25]
+    assert drawn(page, f"[...{bars}.fill_alpha]") == pytest.approx([0.4, 1, 0.4, 1])
+    assert (
+        drawn(
+            page, "view.panels[0].strip.boxes.source.data.fill_color.filter((one) => one === START_DELAY.color).length"
+        )
+        == 2
+    )
+    page.select_option("#color", "wait")
+    assert drawn(page, f"WAIT_CLASSES.find(({{ color }}) => color === {bars}.fill_color[0]).label") == "under 1m"
+    page.fill("#search", "x")
+    expect(page.locator(".selected")).to_contain_text(
+        "0s: waited 5s for the image small, until its node went down15s: waited 10s for the image small"
+    )
 
 
 def test_workflows_are_named_colored_and_found(page, show):
@@ -402,3 +470,9 @@ def test_workflows_are_named_colored_and_found(page, show):
     expect(page.locator(".selected")).to_contain_text("WorkflowqueryJobscan")
     found = "[...view.panels[0].found.pods].map((pod) => view.variants[0].pods.name[pod])"
     assert sorted(drawn(page, found)) == ["lookup-0", "lookup-1"]
+
+    # Both are tasks of the job `scan`, and only the second one waited.
+    for task, has_cause in ("scan-0", False), ("scan-3", True):
+        page.fill("#search", task)
+        expect(page.locator(".selected h3")).to_have_text(task)
+        assert ("Main cause" in page.locator(".selected").inner_text()) == has_cause

@@ -13,6 +13,7 @@ import pandas as pd
 
 from k8slab.analysis.explain.cause_colors import cause_color
 from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.analysis.explorer.first_difference import first_difference
 from k8slab.analysis.explorer.timeline import UNCHECKED, Axis, Steps, Timeline, WorkloadTracks, request_columns
 from k8slab.analysis.frames import resource_column
 from k8slab.analysis.style import for_people, resource_name, sentence
@@ -25,7 +26,7 @@ MAX_EVENTS_PER_KIND: Final = 20_000
 _MAX_TIME_BINS: Final = 500
 _PEAK_BINS: Final = 2000
 # The columns whose values are on the horizontal axis, and are rounded.
-_POSITIONS: Final = ("start", "end", "at", "wait", "runs")
+_POSITIONS: Final = ("start", "end", "at", "wait", "delay")
 _MAX_REPLICA_STEPS: Final = 10_000
 _POSITION_DECIMALS: Final = 3
 _METRIC_DECIMALS: Final = 3
@@ -79,6 +80,7 @@ def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) ->
         variant = _variant(replace(timeline, events=events), columns)
         variant["workloads"] = [_workload(tracks, window) for tracks in timeline.workloads]
         variants.append({**variant, "pending": _steps(pending), "aggregated": size > MAX_BARS})
+    difference = first_difference(timelines)
     data = {
         "axis": axis,
         "window": window._asdict(),
@@ -86,6 +88,7 @@ def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) ->
         "causes": _cause_legend(timelines),
         "unchecked": UNCHECKED,
         "variants": variants,
+        "difference": difference and difference._replace(at=round(difference.at, _POSITION_DECIMALS))._asdict(),
     }
     return Document(data, notices)
 
@@ -125,6 +128,7 @@ def _within(timeline: Timeline, window: Window) -> Timeline:
     """Drop what lies outside the window, and the pods that then have neither a stay nor a wait."""
     stays = window.overlapping(timeline.stays)
     waits = window.overlapping(timeline.waits)
+    delays = window.overlapping(timeline.delays)
     # The pods that remain, in ascending order. Each table's column `pod` is renumbered to positions in this array.
     kept = np.union1d(stays["pod"], waits["pod"])
     longest = timeline.causes.longest
@@ -134,6 +138,7 @@ def _within(timeline: Timeline, window: Window) -> Timeline:
         pods=timeline.pods.iloc[kept],
         stays=stays.assign(pod=np.searchsorted(kept, stays["pod"])),
         waits=waits.assign(pod=np.searchsorted(kept, waits["pod"])),
+        delays=delays.assign(pod=np.searchsorted(kept, delays["pod"])),
         conditions=window.overlapping(timeline.conditions),
         events=timeline.events[timeline.events["at"].between(*window)],
     )
@@ -164,7 +169,14 @@ def _aggregated(timeline: Timeline, window: Window) -> Timeline:
     cells = pd.DataFrame({"pod": -1, "node": node, "start": edges[time_bin], "end": edges[time_bin + 1], **means})
     cells = cells[cells[PODS] > 0].assign(ended_by="")
     causes = replace(timeline.causes, longest=timeline.causes.longest.assign(pod=-1))
-    return replace(timeline, stays=cells, pods=timeline.pods.iloc[:0], waits=timeline.waits.iloc[:0], causes=causes)
+    return replace(
+        timeline,
+        stays=cells,
+        pods=timeline.pods.iloc[:0],
+        waits=timeline.waits.iloc[:0],
+        delays=timeline.delays.iloc[:0],
+        causes=causes,
+    )
 
 
 def _peaks(steps: Steps, window: Window) -> Steps:
@@ -184,14 +196,14 @@ def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
     nodes = timeline.nodes
     pods = timeline.pods
     stays = timeline.stays
-    delay = ["runs", "awaited"] if "awaited" in stays and stays["awaited"].notna().any() else []
     unattributed = [resource_column(resource_of(column) or "", "unattributed") for column in columns]
     return {
         "name": timeline.name,
         "end": round(timeline.end, _POSITION_DECIMALS),
         "nodes": _table(nodes[["name", "zone", "group", "start", "end"]]),
         "pods": {**_table(pods.drop(columns=request_columns(pods))), "requests": _amounts(pods, columns)},
-        "stays": _table(stays[["pod", "node", "start", "end", "ended_by", *delay]]),
+        "stays": _table(stays[["pod", "node", "start", "end", "ended_by"]]),
+        "delays": _table(timeline.delays),
         "waits": _table(timeline.waits),
         "conditions": _table(timeline.conditions),
         "events": _table(timeline.events),

@@ -120,8 +120,9 @@ class Timeline:
 
     nodes      : name, zone, group, start, end, and the columns of `capacity_columns`
     pods       : name, namespace, workload, job, workflow, tenant, wait, and one column of last requests per resource
-    stays      : pod, node, start, end, ended_by, and one column of requests per resource. Those of a run also have
-                 `runs`, the end of the start delay, and `awaited`, what caused it
+                 Those of a run also have the number of their `unit`, and with start delays their total `delay`
+    stays      : pod, node, start, end, ended_by, and one column of requests per resource
+    delays     : pod, node, start, end, awaited (what the bound pod waited for), aborted (whether its node went down)
     waits      : pod, start, end
     conditions : node, start, end, kind, text
     events     : the fields of `Event`, with the node -1 for none
@@ -142,6 +143,7 @@ class Timeline:
     causes: Causes = field(default_factory=Causes)
     workloads: Sequence[WorkloadTracks] = ()
     workload_count: int = 0
+    delays: pd.DataFrame = field(default_factory=lambda: _no_rows("pod", "node", "start", "end", "awaited", "aborted"))
 
 
 def request_columns(table: pd.DataFrame) -> list[str]:

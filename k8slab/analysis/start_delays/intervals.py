@@ -3,8 +3,12 @@
 from collections.abc import Mapping
 from typing import Final
 
+import numpy as np
 import pandas as pd
 
+from k8slab.analysis.runtime.pod_jobs import job_rows
+from k8slab.domain.arrays import Floats
+from k8slab.domain.instants import SECOND_NS
 from k8slab.units import listed
 lazy from k8slab.analysis.runtime.frame_mapping import RunFrames
 
@@ -12,7 +16,14 @@ FRAME: Final = "start_delays"
 HELD: Final = "held"
 SHARED: Final = "shared"
 FETCHED: Final = "fetched"
-_COLUMNS: Final = {"pod_row": "int64", "start_s": "float64", "end_s": "float64", "awaited": "object"}
+_COLUMNS: Final = {
+    "pod_row": "int64",
+    "node": "object",
+    "start_s": "float64",
+    "end_s": "float64",
+    "awaited": "object",
+    "is_aborted": "bool",
+}
 
 
 def item_words(kind: str, name: str) -> str:
@@ -28,26 +39,43 @@ def needed_items(frames: RunFrames) -> pd.DataFrame | None:
 
 
 def stay_delays(frames: RunFrames) -> pd.DataFrame:
-    """Return `pod_row`, `start_s`, `end_s` and the `awaited` items of each stay that began with a delay.
+    """Return `_COLUMNS` for each interval in which a bound pod waited for the `awaited` items.
 
-    The index is that of the frame `pod_intervals`. A delay lasts until the first start, or else for the whole stay.
+    An interval begins at the binding or at the node's return. It ends with the pod's start or its stay, or else it
+    `is_aborted` by an outage of the node.
     """
     items = needed_items(frames)
     if items is None or items.empty:
         return pd.DataFrame(columns=list(_COLUMNS)).astype(_COLUMNS)
     stays = frames._built_in("pod_intervals")
     keys = {"pod": object, "node": object}
-    bindings = stays[[*keys, "start_s"]].rename(columns={"start_s": "bound_s"}).reset_index(names="stay").astype(keys)
+    bindings = stays[[*keys, "pod_row", "start_s", "end_s"]].rename(columns={"start_s": "bound_s"}).astype(keys)
     items = pd.merge_asof(items.astype(keys), bindings.sort_values("bound_s", kind="stable"), on="bound_s", by=[*keys])
-    first_start_s = items.groupby("stay")["start_s"].min()
-    stays = stays.loc[first_start_s.index, ["pod_row", "start_s", "end_s"]]
-    missing = items[items["outcome"] != HELD].drop_duplicates(["stay", "kind", "name"])
-    words = pd.Series(map(item_words, missing["kind"], missing["name"], strict=False), missing["stay"], object)
-    delays = stays.assign(
-        end_s=first_start_s.fillna(stays["end_s"]).clip(upper=stays["end_s"]),
-        awaited=words.groupby(level=0).agg(listed).reindex(stays.index).fillna("the rest of its gang"),
+    attempt = items.groupby(["pod_row", "node", "bound_s"], sort=False).ngroup()
+    missing = items.assign(attempt=attempt)[items["outcome"] != HELD].drop_duplicates(["attempt", "kind", "name"])
+    words = pd.Series(map(item_words, missing["kind"], missing["name"], strict=False), missing["attempt"], object)
+
+    attempts = items.set_axis(attempt)[~attempt.duplicated().to_numpy()].dropna(subset="pod_row")
+    outage_s = _next_outage_s(frames, attempts)
+    due_s = np.fmin(attempts["start_s"], attempts["end_s"])
+    is_aborted = attempts["start_s"].isna() & (outage_s <= due_s)
+    delays = attempts.assign(
+        start_s=attempts["bound_s"],
+        end_s=due_s.mask(is_aborted, outage_s),
+        awaited=words.groupby(level=0).agg(listed).reindex(attempts.index).fillna("the rest of its gang"),
+        is_aborted=is_aborted,
     )
-    return delays[delays["end_s"] > delays["start_s"]]
+    return delays.loc[delays["end_s"] > delays["start_s"], list(_COLUMNS)].astype(_COLUMNS)
+
+
+def _next_outage_s(frames: RunFrames, attempts: pd.DataFrame) -> Floats:
+    """Return when each row's `node` next went down, from its `bound_s` on, or NaN. The rows are sorted by that time."""
+    faults = frames._built_in("faults")
+    outages = faults[faults["detail"] == "down"].sort_values("start_ns")
+    starts = pd.DataFrame({"node": outages["node"].astype(object), "down_s": outages["start_ns"] / SECOND_NS})
+    waiting = attempts[["node", "bound_s"]].astype({"node": object})
+    found = pd.merge_asof(waiting, starts, left_on="bound_s", right_on="down_s", by="node", direction="forward")
+    return found["down_s"].to_numpy(np.float64)
 
 
 def job_delays(frames: RunFrames, jobs: pd.DataFrame) -> pd.DataFrame:
@@ -55,8 +83,5 @@ def job_delays(frames: RunFrames, jobs: pd.DataFrame) -> pd.DataFrame:
     delays = stay_delays(frames)
     if delays.empty:
         return delays
-    pods = frames.pods.iloc[delays["pod_row"]].set_axis(delays.index)
-    keys = [key for key in ("job", "tenant", "workflow") if key in jobs and key in pods]
-    delays = delays.assign(**pods.assign(job=pods["job"].fillna(pods["pod"]))[keys].astype(object))
-    rows = jobs[keys].astype(object).assign(row=range(len(jobs)))
-    return delays.merge(rows, on=keys).drop_duplicates(["row", "start_s", "end_s"])
+    rows = jobs.index.get_indexer(job_rows(frames.pods, frames.jobs)[delays["pod_row"]])
+    return delays.assign(row=rows)[rows >= 0].drop_duplicates(["row", "start_s", "end_s"])

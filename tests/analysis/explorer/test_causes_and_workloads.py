@@ -59,7 +59,8 @@ def test_longest_waits_name_their_pod_if_the_page_has_it(run, monkeypatch):
 def test_longest_wait_belongs_to_the_right_one_of_two_pods_with_a_name():
     pods = pd.DataFrame({"pod": ["db-0", "other", "db-0"], "job": None, "pending_s": [5.0, 90.0, 90.0]})
     longest = pd.DataFrame({"name": ["db-0", "gone"], "wait_s": 90.0, "cause": "full", "detail": ""})
-    assert run_causes._longest(longest, pods, "pod")["pod"].tolist() == [2, -1]
+    units = run_causes.Units(np.array([-1, -2, -3]), pods["pending_s"].to_numpy())
+    assert run_causes._longest(longest, pods, units, "pod")["pod"].tolist() == [2, -1]
 
 
 @pytest.mark.long

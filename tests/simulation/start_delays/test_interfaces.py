@@ -44,9 +44,11 @@ def test_report_methods_and_pictures_show_the_delay_also_after_loading(tmp_path)
         assert [label.get_text() for label in ax.get_yticklabels()] == ["image, fetched (2)", "image, held (1)"]
         assert [bar.get_width() for bar in ax.patches] == [10, 0]
         # The node is down from 5 to 15 s, and then pulls again.
-        assert result.plot.gantt().collections[-1].get_segments()[0].tolist() == [[0, 0], [25, 0]]
-        stays = page_data(result.explore())["variants"][0]["stays"]
-        assert (stays["runs"], stays["awaited"]) == ([25, 50], ["the image small", ""])
+        segments = result.plot.gantt().collections[-1].get_segments()
+        assert [segment.tolist() for segment in segments] == [[[0, 0], [5, 0]], [[15, 0], [25, 0]]]
+        delays = page_data(result.explore())["variants"][0]["delays"]
+        assert (delays["start"], delays["end"], delays["aborted"]) == ([0, 15], [5, 25], [True, False])
+        assert delays["awaited"] == ["the image small"] * 2
 
 
 def test_plot_without_the_setting_says_what_to_pass():

@@ -10,6 +10,7 @@ const NO_POD_COLOR = "#9aa3ae";
 // The colors of waits are darker than those of bound pods, and have white labels. The data has those of the causes.
 const WAIT_COLOR = "#b85c08";
 const UNCHECKED_COLOR = "#737d8a";
+const START_DELAY = { name: "start delay", meaning: "its node lacked an image, a file or a container", color: "#47698a" };
 const WAIT_LABEL_COLOR = "#ffffff";
 const WAIT_CLASSES = [
   { below: 0.0005, label: "no wait", color: "#a9bfd6" },
@@ -61,10 +62,11 @@ function watchTheme(listener) {
   apply();
 }
 
+/** Color by the time for which a pod did not run: while it was pending, and in its start delays. */
 function waitColoring() {
   return {
     legend: WAIT_CLASSES,
-    color: (pods, pod) => WAIT_CLASSES.find(({ below }) => pods.wait[pod] < below).color,
+    color: (pods, pod) => WAIT_CLASSES.find(({ below }) => pods.wait[pod] + (pods.delay?.[pod] ?? 0) < below).color,
   };
 }
 

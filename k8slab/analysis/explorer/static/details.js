@@ -2,6 +2,10 @@
 "use strict";
 
 const MAX_LISTED_EVENTS = 6;
+const QUANTITY = /((?<!\S)(?:[≈<] )?\d[\d,.]*(?:[dhms](?: [\d.]+[hms])*| (?:%|cores?|GPUs?|[KMGT]iB))?(?![\w-]))/;
+
+// Shows the tooltip again for the last position of the pointer. It is null while the pointer is over no plot.
+let refreshTooltip = null;
 
 function heading(text) {
   return element("h3", "", text);
@@ -11,27 +15,38 @@ function note(text) {
   return element("p", "faint", text);
 }
 
+/** Return the parts of a text, so that a line does not break within a duration, or between a number and its unit. */
+function unbroken(text) {
+  if (typeof text !== "string") return [text];
+  return text.split(QUANTITY).map((part, position) => (position % 2 ? element("span", "quantity", part) : part));
+}
+
 /** Return a list of [name, value] pairs, without those whose value is empty. */
 function facts(pairs) {
   const cells = pairs
     .filter(([, value]) => value)
-    .flatMap(([name, value]) => [element("dt", "", name), element("dd", "", value)]);
+    .flatMap(([name, value]) => [element("dt", "", name), element("dd", "", ...unbroken(value))]);
   return element("dl", "", ...cells);
 }
 
 /** Show the elements that `describe` returns for the point under the pointer. */
 function attachTooltip(container, describe) {
   const tooltip = byId("tooltip");
-  const hide = () => (tooltip.hidden = true);
-  container.addEventListener("pointerleave", hide);
-  container.addEventListener("wheel", hide, { capture: true, passive: true });
-  container.addEventListener("pointermove", (event) => {
+  const show = (event) => {
     const content = event.buttons ? [] : describe(pointIn(container, event));
     tooltip.replaceChildren(...content);
     tooltip.hidden = content.length === 0;
     const beside = (pointer, size, limit) => (pointer + 14 + size < limit ? pointer + 14 : pointer - 14 - size);
     tooltip.style.left = `${Math.max(beside(event.clientX, tooltip.offsetWidth, innerWidth), 0)}px`;
     tooltip.style.top = `${Math.max(beside(event.clientY, tooltip.offsetHeight, innerHeight), 0)}px`;
+  };
+  container.addEventListener("pointermove", (event) => {
+    refreshTooltip = () => show(event);
+    refreshTooltip();
+  });
+  container.addEventListener("pointerleave", () => {
+    refreshTooltip = null;
+    tooltip.hidden = true;
   });
 }
 
@@ -52,12 +67,22 @@ function podFacts(view, { pods }, pod) {
     ["Tenant", pods.tenant[pod] === pods.namespace[pod] ? "" : pods.tenant[pod]],
     ...requests,
     ["Total wait", view.hasTime ? formatDuration(pods.wait[pod]) : ""],
+    ["Total start delay", pods.delay?.[pod] ? formatDuration(pods.delay[pod]) : ""],
   ];
 }
 
-/** Return how long the pod of a stay waited on its node and for what, or "" if it started at once. */
-function delayText({ start, runs, awaited }, stay) {
-  return awaited?.[stay] && runs[stay] > start[stay] ? `${formatDuration(runs[stay] - start[stay])} for ${awaited[stay]}` : "";
+/** Return how long a pod waited on its node, and for what. */
+function delayText({ start, end, awaited, aborted }, row) {
+  return `${formatDuration(end[row] - start[row])} for ${awaited[row]}${aborted[row] ? ", until its node went down" : ""}`;
+}
+
+function delayDetails(view, variant, row) {
+  const { delays, pods, nodes } = variant;
+  return [
+    heading(pods.name[delays.pod[row]]),
+    element("p", "", `${view.axis.position(delays.start[row])}: waited ${delayText(delays, row)}`),
+    facts([["Node", nodes.name[delays.node[row]]], ...podFacts(view, variant, delays.pod[row])]),
+  ];
 }
 
 function stayDetails(view, variant, stay) {
@@ -71,7 +96,7 @@ function stayDetails(view, variant, stay) {
   pairs.set("Node", nodes.name[stays.node[stay]]);
   pairs.set("Bound", intervalText(view, stays, stay));
   pairs.set("Duration", view.hasTime ? formatDuration(stays.end[stay] - stays.start[stay]) : "");
-  pairs.set("Start delay", delayText(stays, stay));
+  pairs.set("Start delay", variant.delaysOfStay(stay).map((row) => delayText(variant.delays, row)).join("; "));
   pairs.set("Outcome", stays.ended_by[stay]);
   return [heading(pods.name[pod]), facts([...pairs])];
 }
@@ -130,8 +155,9 @@ function podCauses(view, variant, pod) {
   });
 }
 
-/** Return the binding of a stay, any eviction that it outlasted, and its end. */
-function stayHistory({ stays, events, eventsOfNode, staysOfPod, pods, nodes }, stay) {
+/** Return the binding of a stay, its start delays, any eviction that it outlasted, and its end. */
+function stayHistory(variant, stay) {
+  const { stays, delays, events, eventsOfNode, staysOfPod, pods, nodes } = variant;
   const { start, end } = intervalOf(stays, stay);
   const pod = stays.pod[stay];
   // An eviction at the start of a later stay ended the previous one.
@@ -139,7 +165,7 @@ function stayHistory({ stays, events, eventsOfNode, staysOfPod, pods, nodes }, s
   const isEviction = (row) => events.evicted[row] === pods.name[pod] && isWithin(events.at[row]);
   const eviction = eventsOfNode[stays.node[stay]].find(isEviction);
   const lines = [{ at: start, text: `bound to ${nodes.name[stays.node[stay]]}` }];
-  if (delayText(stays, stay)) lines.push({ at: start, text: `waited ${delayText(stays, stay)}` });
+  for (const row of variant.delaysOfStay(stay)) lines.push({ at: delays.start[row], text: `waited ${delayText(delays, row)}` });
   if (eviction !== undefined) lines.push({ at: events.at[eviction], text: events.text[eviction] });
   if (stays.ended_by[stay] === "running") return lines;
   return [...lines, { at: end, text: eviction === undefined ? stays.ended_by[stay] : "left the node" }];
@@ -156,9 +182,10 @@ function podDetails(view, variant, pod) {
     ...variant.staysOfPod[pod].map((row) => span(stays, row, stayHistory(variant, row))),
   ];
   const history = spans.sort((first, second) => first.middle - second.middle).flatMap(({ lines }) => lines);
+  const line = ({ at, text }) => element("p", "", element("span", "faint", `${view.axis.position(at)}: `), ...unbroken(text));
   return [
     heading(pods.name[pod]),
-    ...history.map(({ at, text }) => element("p", "", element("span", "faint", `${view.axis.position(at)}: `), text)),
+    ...history.map(line),
     ...podCauses(view, variant, pod),
     facts(podFacts(view, variant, pod)),
   ];

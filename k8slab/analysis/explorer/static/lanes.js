@@ -87,7 +87,7 @@ class Lanes {
 
   drawBars(lane) {
     const { scale, coloring, resource } = this.view;
-    const { nodes, stays, pods, unattributed } = this.variant;
+    const { nodes, stays, pods, unattributed, delays, delaysOfPod } = this.variant;
     const { found } = this.panel;
     const stack = this.variant.stack(lane.node, resource);
     if (unattributed[resource][lane.node] > 0 && overlaps(nodes, lane.node, scale)) {
@@ -105,12 +105,18 @@ class Lanes {
       // A thin gap separates neighbors of the same color.
       if (bar.end === stays.end[bar.stay]) interval.end -= Math.min(width / 6, 1) * scale.perPixel;
       rows.top += Math.min(height / 6, 1);
-      // The part of a bar before the pod's start is pale.
-      const runs = clamp(stays.runs?.[bar.stay] ?? interval.start, interval.start, interval.end);
       const color = coloring.color(pods, pod);
       const alpha = isDimmed ? DIMMED_ALPHA : 1;
-      if (runs > interval.start) this.bars.box({ start: interval.start, end: runs }, rows, color, DELAY_ALPHA * alpha);
-      if (runs < interval.end || runs === interval.start) this.bars.box({ start: runs, end: interval.end }, rows, color, alpha);
+      // The parts of a bar with a start delay are pale.
+      let start = interval.start;
+      for (const row of delaysOfPod[pod]) {
+        const pale = { start: Math.max(delays.start[row], start), end: Math.min(delays.end[row], interval.end) };
+        if (pale.start >= pale.end) continue;
+        if (pale.start > start) this.bars.box({ start, end: pale.start }, rows, color, alpha);
+        this.bars.box(pale, rows, color, DELAY_ALPHA * alpha);
+        start = pale.end;
+      }
+      if (start < interval.end || start === interval.start) this.bars.box({ start, end: interval.end }, rows, color, alpha);
       if (height >= MIN_LABEL_PIXELS && !isDimmed) this.labels.label(pods.name[pod], interval.start, rows, width);
     }
   }

@@ -4,6 +4,9 @@
 const DEFAULT_LANE_PIXELS = 24;
 // Compared runs share the page. This is the least height at which every node has its name.
 const COMPARED_LANE_PIXELS = 10;
+// The heights of the tracks. Those of compared runs are lower, so that two runs fit a small screen.
+const TRACK_PIXELS = { overview: 28, counter: 30, events: 14 };
+const COMPARED_TRACK_PIXELS = { overview: 20, counter: 20, events: 13 };
 const MAX_DEFAULT_GROUPS = 6;
 const MAX_LAYOUT_PIXELS = 1e7;
 const PLAY_SECONDS = 15;
@@ -12,6 +15,8 @@ const SETTLE_MS = 250;
 const PAN_SHARE = 0.2;
 const SCROLL_SHARE = 0.25;
 const KEY_ZOOM_FACTOR = 1.5;
+// The part of the window that is shown around the first difference.
+const DIFFERENCE_SHARE = 0.1;
 // The parts of the page that can be out of date. Each also needs the parts that are numbered below it.
 const Stale = { NOTHING: 0, CURSOR: 1, RANGE: 2, LAYOUT: 3 };
 
@@ -21,6 +26,8 @@ class View {
     this.hasTime = data.axis === "time";
     this.window = data.window;
     this.resources = data.resources;
+    // Where compared runs first differ, or null.
+    this.difference = data.difference;
     this.causes = new Map(data.causes.map((cause) => [cause.name, cause]));
     this.unchecked = { name: data.unchecked, meaning: "", color: UNCHECKED_COLOR };
     this.variants = data.variants.map((variant) => new Variant(variant));
@@ -28,7 +35,9 @@ class View {
     if (this.isComparison) {
       this.variants.forEach((variant, position) => (variant.color = PALETTE[position % PALETTE.length]));
     }
+    this.trackPixels = this.isComparison ? COMPARED_TRACK_PIXELS : TRACK_PIXELS;
     this.kinds = Object.keys(KINDS).filter((kind) => this.variants.some(({ events }) => events.kind.includes(kind)));
+    this.hasDelays = this.variants.some(({ delays }) => delays.pod.length > 0);
     this.sameNodes = new Set(this.variants.map(({ nodes }) => JSON.stringify(nodes))).size === 1;
     const { start, end } = this.window;
     const smallestSpan = Math.min(this.axis.smallestSpan, end - start);
@@ -56,6 +65,7 @@ class View {
     this.connectControls();
     this.connectWorkloads();
     this.connectKeys();
+    this.connectDifference();
     this.recolor();
     watchTheme((theme) => {
       this.theme = theme;
@@ -116,7 +126,7 @@ class View {
     on("play", "click", () => this.setPlaying(!this.isPlaying));
     on("search", "input", () => this.search(byId("search").value.trim()));
     on("search", "keydown", ({ key }) => key === "Enter" && this.showNextMatch());
-    on("longest", "click", () => this.showLongestWait(this.panels));
+    on("longest", "click", () => this.showLongestWait());
     on("fullscreen", "click", () =>
       document.fullscreenElement ? document.exitFullscreen() : document.documentElement.requestFullscreen(),
     );
@@ -148,15 +158,46 @@ class View {
       { keys: ["arrowright", "d"], act: () => this.pan(PAN_SHARE) },
       { keys: ["arrowup"], act: () => this.scrollRows(-SCROLL_SHARE) },
       { keys: ["arrowdown"], act: () => this.scrollRows(SCROLL_SHARE) },
-      { keys: ["escape"], act: () => this.select(this.panels[0], null) },
+      { keys: ["escape"], act: () => this.dismiss() },
     ];
+    // A dropdown keeps the focus after a click. It gets ↑ and ↓ only from a user who has reached it by keyboard.
+    let usesPointer = false;
+    document.addEventListener("pointerdown", () => (usesPointer = true), true);
+    const isForControl = (target, key) => {
+      if (key === "escape") return false;
+      if (target.matches("select")) return !usesPointer && ["arrowup", "arrowdown"].includes(key);
+      return target.matches(key.startsWith("arrow") ? "input" : "#search");
+    };
     document.addEventListener("keydown", (event) => {
       const key = event.key.toLowerCase();
-      const isForControl = event.target.matches(key.startsWith("arrow") ? "input, select" : "#search, select");
+      if (key === "tab") usesPointer = false;
       const binding = bindings.find(({ keys }) => keys.includes(key));
-      if (binding === undefined || isForControl || event.ctrlKey || event.metaKey || event.altKey) return;
+      if (!binding || isForControl(event.target, key) || event.ctrlKey || event.metaKey || event.altKey) return;
       event.preventDefault();
       binding.act();
+    });
+  }
+
+  /** Clear the selection, and leave the search, so that the other keys work again. */
+  dismiss() {
+    this.select(this.panels[0], null);
+    byId("search").blur();
+  }
+
+  connectDifference() {
+    if (!this.isComparison) return;
+    const { difference, window: { start, end } } = this;
+    const texts = difference?.texts.map((text) => `First difference at ${this.axis.position(difference.at)}: ${text || "no such event"}`);
+    this.panels.forEach((panel, position) => {
+      const text = texts?.[position] ?? "The runs do not differ in their bindings, nodes or events.";
+      panel.part("h2").append(Object.assign(element("span", "faint", text), { title: text }));
+    });
+    byId("difference").hidden = difference === null || difference.at < start || difference.at > end;
+    byId("difference").addEventListener("click", () => {
+      byId("search").value = difference.pod;
+      this.search(difference.pod);
+      this.cursor = difference.at;
+      this.showSpan(difference.at, DIFFERENCE_SHARE * (end - start));
     });
   }
 
@@ -184,6 +225,7 @@ class View {
     this.panels.forEach((panel) => panel.drawCursor());
     Object.assign(byId("slider"), { min: this.scale.start, max: this.scale.end, value: this.cursor });
     byId("now").value = this.axis.position(this.cursor);
+    refreshTooltip?.();
     this.stale = Stale.NOTHING;
   }
 
@@ -217,7 +259,7 @@ class View {
     if (this.variants.some(({ unattributed }) => unattributed[this.resource].some(Boolean))) {
       entries.push(legendEntry({ label: "unattributed", color: NO_POD_COLOR }));
     }
-    if (this.variants.some(({ stays }) => stays.runs)) entries.push(element("span", "faint", "Pale: start delay"));
+    if (this.hasDelays) entries.push(element("span", "faint", "Pale: start delay"));
     const lacking = Math.max(...this.variants.map(({ capacity }) => capacity[this.resource].filter((a) => !a).length));
     if (lacking > 0) {
       const { name } = this.resources[this.resource];
@@ -231,11 +273,12 @@ class View {
 
   causeLegend() {
     const explained = this.variants.filter(({ hasCauses }) => hasCauses);
-    if (explained.length === 0) return [];
+    if (explained.length === 0 && !this.hasDelays) return [];
     const samples = Math.max(...explained.map(({ causes }) => causes.samples));
     const hasUnchecked = samples > 0 || explained.some(({ causes }) => this.unchecked.name in causes.pending);
     const title = samples > 0 ? `Waits, estimated from ${formatNumber(samples)} moments:` : "Waits:";
     const causes = [...this.causes.values(), ...(hasUnchecked ? [this.unchecked] : [])];
+    if (this.hasDelays) causes.push(START_DELAY);
     return [element("b", "", title), ...causes.map(causeEntry)];
   }
 
@@ -364,20 +407,26 @@ class View {
     }
   }
 
-  /** Select and show the longest wait in some panels, of one pod or by default of any. */
-  showLongestWait(panels, onlyPod = null) {
-    let longest = { length: -1 };
-    for (const panel of panels) {
-      const { waits } = panel.variant;
-      waits.pod.forEach((pod, row) => {
-        if (onlyPod !== null && pod !== onlyPod) return;
-        const length = waits.end[row] - waits.start[row];
-        if (length > longest.length) longest = { length, panel, pod, start: waits.start[row], end: waits.end[row] };
-      });
-    }
-    // The waits of a pod may lie outside the window.
-    this.select(longest.panel ?? panels[0], longest.pod ?? onlyPod);
-    if (longest.panel) this.showInterval(longest);
+  /** Show the pod or job with the longest total wait in any panel. */
+  showLongestWait() {
+    const candidates = this.panels.map((panel) => ({ panel, ...panel.variant.longestWait() }));
+    const { panel, pod } = candidates.reduce((first, second) => (second.wait > first.wait ? second : first));
+    this.showWaits(panel, pod);
+  }
+
+  /** Select a pod and show all its waits, with the cursor in the longest. */
+  showWaits(panel, pod) {
+    const { waits, waitsOfPod } = panel.variant;
+    const intervals = waitsOfPod[pod].map((row) => intervalOf(waits, row));
+    this.select(panel, pod);
+    // A job may have waited before its pod existed, or outside the window.
+    if (intervals.length === 0) return this.showInterval(panel.variant.lifetime(pod));
+    this.showInterval({
+      start: Math.min(...intervals.map(({ start }) => start)),
+      end: Math.max(...intervals.map(({ end }) => end)),
+    });
+    const [longest] = intervals.sort((first, second) => second.end - second.start - (first.end - first.start));
+    this.cursor = (longest.start + longest.end) / 2;
   }
 }
 

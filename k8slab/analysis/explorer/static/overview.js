@@ -1,8 +1,6 @@
 // The overview of the whole run, and the axis of the zoomed part.
 "use strict";
 
-const TRACK_PIXELS = 28;
-
 class Overview {
   constructor(view) {
     this.view = view;
@@ -12,8 +10,9 @@ class Overview {
       { name: view.axis.nodes, key: "nodesOverTime", color: "accent" },
       { name: "Cost per hour", key: "costPerHour", color: "scaling" },
     ];
+    this.trackHeight = view.trackPixels.overview;
     this.tracks = tracks.filter(({ key }) => view.variants.some((variant) => variant[key]));
-    this.plot = barePlot(new Bokeh.Range1d(view.window), pixelRange(this.tracks.length * TRACK_PIXELS));
+    this.plot = barePlot(new Bokeh.Range1d(view.window), pixelRange(this.tracks.length * this.trackHeight));
     this.boxes = new BoxLayer(this.plot);
     this.selector = new Bokeh.RangeTool({ x_range: view.range, start_gesture: "pan" });
     this.plot.add_tools(this.selector);
@@ -31,13 +30,14 @@ class Overview {
         variant[track.key] ? peaksByPixel(variant[track.key], this.scale, variant.end) : [],
       );
       const highest = highestValue(peaks.flat());
-      const rows = { top: number * TRACK_PIXELS + 4, bottom: (number + 1) * TRACK_PIXELS };
+      const rows = { top: number * this.trackHeight + 4, bottom: (number + 1) * this.trackHeight };
       peaks.forEach((intervals, position) => {
         drawCounter(this.boxes, this.scale, intervals, rows, highest, variants[position].color ?? theme[track.color]);
       });
-      return trackLabel(TRACK_PIXELS, track.name, `max ${formatRounded(highest)}`);
+      return trackLabel(this.trackHeight, track.name, `max ${formatRounded(highest)}`);
     });
     document.querySelector("#overview .labels").replaceChildren(...labels);
+    markDifference(this.view, this.container, this.scale);
     this.boxes.show();
     this.selector.overlay.setv({
       fill_color: theme.accent,

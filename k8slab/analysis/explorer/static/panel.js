@@ -137,6 +137,7 @@ class Panel {
     const notice = this.lanes.draw() || (this.layout.lanes.length ? "" : "No node in view has this resource.");
     this.part(".hint").textContent = notice;
     this.part(".hint").hidden = !notice;
+    for (const plot of [".strip", ".lanes"]) markDifference(this.view, this.part(plot), this.view.scale);
     this.names.scrollTop = this.rows.end;
     this.outline(null);
   }

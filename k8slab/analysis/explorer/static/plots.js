@@ -161,6 +161,13 @@ async function showPlots(containers) {
   await Bokeh.embed.add_document_standalone(plots, document.body, targets);
 }
 
+/** Move the dashed line of a plot to where compared runs first differ. */
+function markDifference({ difference }, container, scale) {
+  const line = container.querySelector(".difference");
+  line.hidden = difference === null || !scale.shows({ start: difference.at, end: difference.at });
+  if (!line.hidden) line.style.left = `${Math.min(scale.pixel(difference.at), scale.width - 2)}px`;
+}
+
 /** Return the position of a pointer event within an element. */
 function pointIn(container, event) {
   const bounds = container.getBoundingClientRect();

@@ -57,6 +57,7 @@ function totalsInView(view, variant) {
       ["Pod hours", exact(hours(totals.podTime))],
       ["Total wait of pods", exact(briefDuration(totals.wait)) || (shares.length > 0 ? "by cause:" : "")],
       ...shareFacts(variant, shares),
+      ["Total start delay", variant.delays.pod.length > 0 ? briefDuration(totals.delay) : ""],
     ]),
   ];
 }
@@ -78,7 +79,7 @@ function longestWaitList(view, panel) {
     const line = (tag) => listItem(tag, name, briefDuration(longest.wait[row]));
     if (longest.pod[row] < 0) return element("details", "", line("summary"), ...evidenceDetails(longest, row));
     const button = line("button");
-    button.addEventListener("click", () => view.showLongestWait([panel], longest.pod[row]));
+    button.addEventListener("click", () => view.showWaits(panel, longest.pod[row]));
     return button;
   };
   const groups = [...new Set(longest.cause)].flatMap((cause) => [

@@ -15,7 +15,7 @@ class Strip {
     const { variant } = panel;
     this.permanentTracks = [
       new PendingTrack(view, variant),
-      ...(variant.waits.pod.length > 0 ? [new WaitTrack(view, panel)] : []),
+      ...(variant.waits.pod.length + variant.delays.pod.length > 0 ? [new WaitTrack(view, panel)] : []),
       ...view.kinds.map((kind) => new EventTrack(view, variant, kind)),
     ];
     this.tracks = [];

@@ -40,7 +40,7 @@ function causeShares(view, variant, range) {
 
 /** Return the totals of a run over a range. Times are in seconds, and `cost` is null without prices. */
 function rangeTotals(variant, resource, range) {
-  const { nodes, stays, capacity, pending, costPerHour } = variant;
+  const { nodes, stays, delays, capacity, pending, costPerHour } = variant;
   const rows = [...nodes.name.keys()];
   const present = rows.map((node) => lengthWithin(nodes, node, range));
   return {
@@ -50,5 +50,6 @@ function rangeTotals(variant, resource, range) {
     cost: costPerHour ? integral(costPerHour, range) / HOUR_SECONDS : null,
     podTime: sum(stays.pod.map((_, stay) => lengthWithin(stays, stay, range))),
     wait: integral(pending, range),
+    delay: sum(delays.pod.map((_, row) => lengthWithin(delays, row, range))),
   };
 }

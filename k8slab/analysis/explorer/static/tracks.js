@@ -1,15 +1,13 @@
 // The tracks above the nodes. Each has a `height`, draws itself into pixel rows, and describes a point in them.
 "use strict";
 
-const COUNTER_PIXELS = 30;
 const COUNTER_MARGIN_PIXELS = 4;
-const EVENT_PIXELS = 14;
 const EVENT_REACH_PIXELS = 5;
 // A pixel column may have no sampled moment, so its colors come from this many columns on each side too.
 const POOLED_PIXELS = 4;
 
-function counterRows(top) {
-  return { top: top + COUNTER_MARGIN_PIXELS, bottom: top + COUNTER_PIXELS };
+function counterRows(top, height) {
+  return { top: top + COUNTER_MARGIN_PIXELS, bottom: top + height };
 }
 
 function highestValue(intervals) {
@@ -22,9 +20,8 @@ function eventsNear({ scale }, { events }, rows, at) {
 
 /** The number of pending pods, colored by the causes of their waits. */
 class PendingTrack {
-  height = COUNTER_PIXELS;
-
   constructor(view, variant) {
+    this.height = view.trackPixels.counter;
     this.view = view;
     this.variant = variant;
   }
@@ -34,8 +31,8 @@ class PendingTrack {
     const peaks = peaksByPixel(this.variant.pending, scale, this.variant.end);
     // All variants have one scale.
     const highest = Math.max(...variants.map(({ pending }) => peakBetween(pending, scale.start, scale.end)));
-    if (this.variant.hasCauses) this.drawCauses(strip.boxes, peaks, counterRows(top), highest);
-    else drawCounter(strip.boxes, scale, peaks, counterRows(top), highest, theme.pending);
+    if (this.variant.hasCauses) this.drawCauses(strip.boxes, peaks, counterRows(top, this.height), highest);
+    else drawCounter(strip.boxes, scale, peaks, counterRows(top, this.height), highest, theme.pending);
     return trackLabel(this.height, axis.pending, `max ${formatNumber(highestValue(peaks))}`);
   }
 
@@ -72,9 +69,8 @@ class PendingTrack {
 
 /** The events of one kind. */
 class EventTrack {
-  height = EVENT_PIXELS;
-
   constructor(view, variant, kind) {
+    this.height = view.trackPixels.events;
     this.view = view;
     this.variant = variant;
     this.kind = kind;
@@ -99,9 +95,8 @@ class EventTrack {
 
 /** The ready replicas of a workload as an area, and the desired ones as a line. */
 class ReplicaTrack {
-  height = COUNTER_PIXELS;
-
   constructor(view, variant, workload) {
+    this.height = view.trackPixels.counter;
     this.view = view;
     this.variant = variant;
     this.workload = workload;
@@ -112,8 +107,8 @@ class ReplicaTrack {
     const ready = peaksByPixel(this.workload.ready, scale, this.variant.end);
     const desired = this.workload.desired ? peaksByPixel(this.workload.desired, scale, this.variant.end) : [];
     const highest = highestValue([...ready, ...desired]);
-    drawCounter(strip.boxes, scale, ready, counterRows(top), highest, theme.accent);
-    drawCounter(strip.boxes, scale, desired, counterRows(top), highest, theme.ink, 0);
+    drawCounter(strip.boxes, scale, ready, counterRows(top, this.height), highest, theme.accent);
+    drawCounter(strip.boxes, scale, desired, counterRows(top, this.height), highest, theme.ink, 0);
     return trackLabel(this.height, "Replicas", `max ${formatNumber(highest)}`);
   }
 
@@ -131,9 +126,8 @@ class ReplicaTrack {
 
 /** The load that an autoscaler observed as an area, and its target as a line. */
 class MetricTrack {
-  height = COUNTER_PIXELS;
-
   constructor(view, variant, metric) {
+    this.height = view.trackPixels.counter;
     this.view = view;
     this.variant = variant;
     this.metric = metric;
@@ -146,8 +140,8 @@ class MetricTrack {
     const peak = highestValue(peaks);
     const highest = Math.max(peak, target);
     const line = { start: scale.start, end: Math.min(scale.end, this.variant.end), value: target };
-    drawCounter(strip.boxes, scale, peaks, counterRows(top), highest, theme.scaling);
-    drawCounter(strip.boxes, scale, [line], counterRows(top), highest, theme.ink, 0);
+    drawCounter(strip.boxes, scale, peaks, counterRows(top, this.height), highest, theme.scaling);
+    drawCounter(strip.boxes, scale, [line], counterRows(top, this.height), highest, theme.ink, 0);
     const percent = unit.startsWith("%") ? " %" : "";
     return trackLabel(this.height, `Load: ${name}`, `max ${formatRounded(peak)}${percent}`);
   }

@@ -55,6 +55,7 @@ class Variant {
     this.eventsOfNode = rowsByKey(this.events.node, nodeCount);
     this.staysOfPod = rowsByKey(this.stays.pod, this.pods.name.length);
     this.waitsOfPod = rowsByKey(this.waits.pod, this.pods.name.length);
+    this.delaysOfPod = rowsByKey(this.delays.pod, this.pods.name.length);
     this.periodsOfWait = rowsByKey(this.causes.periods.wait, this.waits.pod.length);
     this.hasCauses = Object.keys(this.causes.pending).length > 0;
     this.stacks = this.capacity.map(() => new Map());
@@ -108,10 +109,23 @@ class Variant {
 
   /** Return the row of the longest waits that is about a pod or its job, or -1. */
   longestRowOf(pod) {
-    const { longest, kind } = this.causes;
-    const { job, namespace, workflow } = this.pods;
-    const isSameJob = (other) => job[pod] !== "" && [job, namespace, workflow].every((key) => key[other] === key[pod]);
-    return longest.pod.findIndex((other) => other === pod || (kind === "job" && isSameJob(other)));
+    const { unit } = this.pods;
+    return this.causes.longest.pod.findIndex((other) => other >= 0 && unit[other] === unit[pod]);
+  }
+
+  /** Return the `pod` and the total `wait` of the first of the listed waits that has a pod, or else of any pod. */
+  longestWait() {
+    const { longest } = this.causes;
+    const row = longest.pod.findIndex((pod) => pod >= 0);
+    if (row >= 0) return { pod: longest.pod[row], wait: longest.wait[row] };
+    const totals = this.waits.pod.map((pod) => ({ pod, wait: this.pods.wait[pod] }));
+    return totals.reduce((first, second) => (second.wait > first.wait ? second : first), { pod: null, wait: -1 });
+  }
+
+  /** Return the rows of the start delays that begin during a stay, in order of time. */
+  delaysOfStay(stay) {
+    const { stays, delays } = this;
+    return this.delaysOfPod[stays.pod[stay]].filter((row) => covers(stays, stay, delays.start[row]));
   }
 
   conditionsAt(node, at) {
