@@ -215,7 +215,7 @@ def test_array_score_against_numpy(study, least_gain):
 
     def in_numpy():
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("k8slab.policies.incremental.array_placer.SHORT_RUN", sys.maxsize)
+            patch.setattr("k8slab.policies.incremental.optional_kernels.SHORT_RUN", sys.maxsize)
             return ours()
 
     ours_s, numpy_s = best_times(ours, in_numpy)

@@ -28,6 +28,12 @@ def draw01(seed, pod_row):
     return np.float64(x >> np.uint64(11)) * 2.0**-53
 
 
+@kernel
+def seed_for_retry(seed: np.uint64, retries: int) -> np.uint64:
+    """Return a seed for `draw01` that differs for each number of retries. Without any, it is `seed` itself."""
+    return np.uint64(draw01(seed, -1 - retries) * 2.0**53) if retries else np.uint64(seed)
+
+
 @no_refcount_kernel
 def count_above(total: Floats, threshold: float) -> int:
     """Count the totals that exceed `threshold` or are NaN."""

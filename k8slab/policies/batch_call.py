@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab import limits
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.cluster.columns import NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.cluster.columns import Names, NodeColumns, PlacedPods, PodColumns
 from k8slab.errors import InputError, PluginError
 from k8slab.policies.assignment import feasible_order, read_assignment
 from k8slab.policies.batch import BatchFunction
@@ -52,19 +52,33 @@ def assign(
     started = time.perf_counter()
     answer = plugin.result([inputs[name] for name in plugin.parameters[:-1]])
     seconds = time.perf_counter() - started
+    return *checked_answer(function, policy, nodes, pods, answer, needs_only_room=snapshot is None), seconds
+
+
+def read_answer(node_names: Names, pod_names: Names, answer: Any) -> tuple[Ints, Ints]:
+    """Return `read_assignment` of what a function has returned for the nodes that it has seen."""
+    if answer is None:
+        raise InputError("it returned None; return the node of each pod, or -1 for none")
+    return read_assignment(node_names, pod_names, answer)
+
+
+def checked_answer(
+    function: BatchFunction, policy: Policy, nodes: NodeColumns, pods: PodColumns, answer: Any, *, needs_only_room: bool
+) -> tuple[Ints, Ints]:
+    """Return the first two results of `assign` for an answer."""
+    (live,) = nodes.alive.nonzero()
     try:
-        if answer is None:
-            raise InputError("it returned None; return the node of each pod, or -1 for none")
-        shown = nodes.names if len(live) == len(nodes) else nodes.names.take(live)
-        rows, order = read_assignment(shown, pods.names, answer)
+        rows, order = read_answer(
+            nodes.names if len(live) == len(nodes) else nodes.names.take(live), pods.names, answer
+        )
         rows = np.where(rows >= 0, live[rows], -1)
-        if snapshot is not None or not all_fit(nodes, pods, rows, nodes.requested):
+        if not (needs_only_room and all_fit(nodes, pods, rows, nodes.requested)):
             order = feasible_order(policy, nodes, pods, rows, order)
     except InputError as error:
         when = f" at {nodes.time_s:g} s" if nodes.time_s else ""
         raise PluginError(f"batch policy {function.name!r}{when}: {error}") from None
     # With the omitted pods last, an explanation shows whether any node had room left for them.
-    return rows, order[(rows[order] < 0).argsort(kind="stable")], seconds
+    return rows, order[(rows[order] < 0).argsort(kind="stable")]
 
 
 def _with_reservations(snapshot: SchedulingSnapshot) -> SchedulingSnapshot:

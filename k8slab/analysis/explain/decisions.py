@@ -3,8 +3,9 @@
 import numpy as np
 
 from k8slab.analysis.explain.causes import Cause, Finding
-from k8slab.application.scheduling.decisions import BOUND, CONFLICT, NO_NODE, Decisions
+from k8slab.application.scheduling.decisions import Decisions
 from k8slab.domain.arrays import Ints
+from k8slab.kernels.runtime.decision_columns import BOUND, CONFLICT, NO_NODE
 from k8slab.units import counted, format_duration
 
 

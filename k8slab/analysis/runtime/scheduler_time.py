@@ -4,9 +4,9 @@ import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.analysis.trials.amounts import gap_number
-from k8slab.application.scheduling.decisions import CONFLICT
 from k8slab.domain.arrays import Floats
 from k8slab.domain.metrics.run_metrics import BUSY, CONFLICTS
+from k8slab.kernels.runtime.decision_columns import CONFLICT
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 

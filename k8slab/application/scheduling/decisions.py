@@ -1,9 +1,11 @@
 """The decisions of schedulers that take time: those that are open, their bindings, and the record of all."""
 
 from array import array
-from collections import deque
-from collections.abc import Callable, Sequence
-from heapq import heappop, heappush
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Sequence
+from heapq import heapify, heappop, heappush
+from itertools import compress
+from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
 
 import numpy as np
@@ -13,10 +15,10 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.metrics.run_tables import emit_event
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.kernels.runtime import decision_columns as columns
+from k8slab.kernels.runtime.decision_columns import BOUND, CONFLICT, NO_NODE, OPEN
 from k8slab.units import format_duration
 
-# What became of a pod in a decision. It stays OPEN if the run ends first, or if the pod is deleted.
-OPEN, BOUND, CONFLICT, NO_NODE = range(4)
 CONFLICT_EVENT: Final = "BindConflict"
 
 
@@ -36,6 +38,17 @@ class Proposal(NamedTuple):
 
 class LateBinderPort(Protocol):
     """Separates the choice of nodes from the binding. The implementation is in simulation.runtime.late_binding."""
+
+    @property
+    def seed(self) -> int:
+        """The seed of random ties."""
+
+    @property
+    def conflicts(self) -> Counter[int]:
+        """By pod, the proposals that could not be bound."""
+
+    def version_at(self, journal_row: int) -> int:
+        """Return the version that the state had when its journal had this length."""
 
     def propose(self, pod_rows: Ints, scheduler: int) -> Proposal:
         """Ask the policy for the nodes of pending pods."""
@@ -98,6 +111,19 @@ class Decisions:
         self._unschedulable: Ints | None = None
 
     @property
+    def binder(self) -> LateBinderPort:
+        """What asks the policy and binds the pods."""
+        return self._binder
+
+    def length_ns(self, pods: int) -> int:
+        """Return the length of a new decision about some number of pods."""
+        return self._length_ns(pods)
+
+    def in_order(self) -> list[Decision]:
+        """Return the open decisions in the order of their start."""
+        return sorted(self._open, key=attrgetter("first"))
+
+    @property
     def idle(self) -> int:
         """The number of schedulers without a decision."""
         return self.count - len(self._open)
@@ -137,10 +163,7 @@ class Decisions:
 
     def begin(self, rows: Ints, now_ns: int) -> None:
         """Let the scheduler that has been idle for longest decide about some pods."""
-        if self._used < self.count:
-            scheduler, self._used = self._used, self._used + 1
-        else:
-            scheduler = self._idle.popleft()
+        scheduler = self._next_scheduler()
         proposal = self._binder.propose(rows, scheduler)
         end_ns = min(now_ns + self._length_ns(len(rows)), NEVER - 1)
         log, pods = self.log, proposal.rows.tolist()
@@ -152,6 +175,56 @@ class Decisions:
         log.start_ns.append(now_ns)
         log.end_ns.append(end_ns)
         log.journal_row.append(proposal.moment[1])
+
+    def _next_scheduler(self) -> int:
+        if self._used == self.count:
+            return self._idle.popleft()
+        self._used += 1
+        return self._used - 1
+
+    def adopt(self, entries: Ints, pod_rows: Ints) -> Iterator[tuple[int, int]]:
+        """Take over `TimedDecisions.log`, whose bindings the state has. Yield the pod and the end of each failure.
+
+        The schedulers get other numbers than in single steps. Only a policy that samples nodes tells them apart.
+        """
+        known, log = self.in_order(), self.log
+        rows = pod_rows[entries[:, columns.POD]]
+        new = entries[len(known) :]
+        first_position = len(log.pod) - len(known)
+        for decision, outcome in zip(known, entries[: len(known), columns.OUTCOME].tolist(), strict=True):
+            log.outcome[decision.first] = outcome
+        log.decision.extend(range(len(log.start_ns), len(log.start_ns) + len(new)))
+        log.pod.frombytes(rows[len(known) :].tobytes())
+        log.outcome.frombytes(new[:, columns.OUTCOME].astype(np.int8).tobytes())
+        log.start_ns.frombytes(new[:, columns.START_NS].tobytes())
+        log.end_ns.frombytes(new[:, columns.END_NS].tobytes())
+        log.journal_row.frombytes(new[:, columns.JOURNAL_ROW].tobytes())
+
+        is_open = entries[:, columns.OUTCOME] == OPEN
+        self._open = list(compress(known, is_open))
+        self._idle.extend(decision.scheduler for decision in compress(known, ~is_open))
+        for at in (len(known) + np.flatnonzero(is_open[len(known) :])).tolist():
+            start_ns, end_ns, journal_row, _, node, *_ = entries[at].tolist()
+            proposal = Proposal(rows[at : at + 1].copy(), np.array([node]), {}, (start_ns, journal_row))
+            version = self._binder.version_at(journal_row)
+            self._open.append(
+                Decision(end_ns, first_position + at, start_ns, version, self._next_scheduler(), proposal)
+            )
+        heapify(self._open)
+        self.open_pods = set(rows[is_open].tolist())
+
+        (ended,) = (~is_open).nonzero()
+        ended = ended[entries[ended, columns.END_NS].argsort(kind="stable")]
+        fields = entries[ended][:, [columns.START_NS, columns.END_NS, columns.NODE, columns.OUTCOME]].T.tolist()
+        for row, start_ns, end_ns, node, outcome in zip(rows[ended].tolist(), *fields, strict=True):
+            if outcome == NO_NODE:
+                self.note_failures([row], start_ns)
+                yield row, end_ns
+                continue
+            self._clear_failure(row)
+            if outcome == CONFLICT:
+                self._binder.conflicts[row] += 1
+                self._emit_conflict(row, node, start_ns, end_ns)
 
     def repeats_failure(self) -> int:
         """Return the pod of the next decision to end, if that only fails again on an unchanged state, or else -1."""
@@ -176,7 +249,7 @@ class Decisions:
             elif node >= 0:
                 outcome = CONFLICT
                 conflicts.append(row)
-                self._emit_conflict(row, node, decision)
+                self._emit_conflict(row, node, decision.start_ns, decision.end_ns)
             else:
                 outcome = NO_NODE
                 failed.append(row)
@@ -185,6 +258,6 @@ class Decisions:
                 self._clear_failure(row)
         return decision, conflicts, failed
 
-    def _emit_conflict(self, row: int, node: int, decision: Decision) -> None:
-        detail = f"the node no longer fit after {format_duration(decision.end_ns - decision.start_ns)}"
-        emit_event(self._sink, decision.end_ns, SchedulingController.name, CONFLICT_EVENT, detail, pod=row, node=node)
+    def _emit_conflict(self, row: int, node: int, start_ns: int, end_ns: int) -> None:
+        detail = f"the node no longer fit after {format_duration(end_ns - start_ns)}"
+        emit_event(self._sink, end_ns, SchedulingController.name, CONFLICT_EVENT, detail, pod=row, node=node)

@@ -1,8 +1,7 @@
 """Choose a node with array plugins, which are Python functions that the kernel calls through a C callback.
 
 The kernel writes a request to `ArrayCalls.message`, and calls Python. It applies the answers as
-`Policy.evaluate_snapshot` does, which is its reference. An interpreted kernel that reaches `choose_by_calls` is
-compiled and starts again, before any plugin was called.
+`Policy.evaluate_snapshot` does, which is its reference.
 
 N nodes of the index, M node rows that the plugins see, R resources, K scores and n pods.
 """
@@ -11,23 +10,17 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.calls import call_address
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
+from k8slab.kernels.python_calls import ANSWERED, CALL, NOW_NS, POD, REQUEST, STOP, ask
 from k8slab.kernels.scheduling.node_plugins import FAILED, select_total
 
-# The entries of `ArrayCalls.message`, whose length is ENTRIES:
-#   REQUEST  what Python must do. It answers by writing ANSWERED. Any other value means that it has failed
-#   PLUGIN   the plugin's position among the filters, which are followed by the scores
-#   POD      the pod's position in the batch or in the interval
-#   NOW_NS   the time of the decision
-#   STOP     Python sets it to 1 to make the fast-forward loop roll back the current step, and end its interval
-REQUEST, PLUGIN, POD, NOW_NS, STOP, ENTRIES = range(6)
-# The values of REQUEST:
+# The subject of a request is the plugin's position among the filters, which are followed by the scores. Requests:
 #   CALL         call the plugin, and copy its output to `values`
 #   CHECK_SCORE  a feasible node's total is not finite after this plugin, whose score may be the cause
 #   CHECK_TOTAL  such a total is not finite after the last plugin
-ANSWERED, CALL, CHECK_SCORE, CHECK_TOTAL = range(4)
+# On STOP, the fast-forward loop rolls back the current step.
+CHECK_SCORE, CHECK_TOTAL = range(CALL + 1, CALL + 3)
 UNDECIDED = -2
 
 
@@ -41,7 +34,7 @@ class ArrayCalls(NamedTuple):
     rows      : int64[N]        the row of each node in `requested` and `free`
     units     : int64[R, 1]     of the index's amounts
     decided   : int64[n] or int64[0]  the node or -1 of each pod whose plugins were called already, or UNDECIDED
-    message   : int64[ENTRIES]
+    message   : see `python_calls`
     requested, free : int64[R, M]  kept current by `copy_amounts`
     values    : float64[N]      the output of the last call. A filter's output is 0 or 1
     total     : float64[N]      the sum of the scores so far, or -inf on a rejected node
@@ -100,7 +93,7 @@ def choose_by_calls(calls: ArrayCalls, fits: bool, pod: int, draw: float) -> int
     calls.message[POD] = pod
     # The filters see every pod, and the scores only a pod that has a feasible node.
     for plugin in range(calls.filters):
-        if not _ask(calls, CALL, plugin):
+        if not ask(calls, CALL, plugin):
             return FAILED
         fits = fits and _apply_filter(calls.total, calls.values)
     return score_by_calls(calls, draw) if fits else -1
@@ -111,7 +104,7 @@ def filter_by_calls(calls: ArrayCalls, pod: int, feasible: Mask) -> bool:
     """Begin a decision of the scan: clear `feasible` where a filter rejects the node. Return False on a failure."""
     calls.message[POD] = pod
     for plugin in range(calls.filters):
-        if not _ask(calls, CALL, plugin):
+        if not ask(calls, CALL, plugin):
             return False
         for i in range(calls.values.shape[0]):
             feasible[i] &= calls.values[i] > 0.0
@@ -123,24 +116,15 @@ def score_by_calls(calls: ArrayCalls, draw: float) -> int:
     """End a decision, in which some node is feasible: add the scores to `calls.total`, and return a node or FAILED."""
     for score in range(calls.weights.shape[0]):
         plugin = calls.filters + score
-        if not _ask(calls, CALL, plugin):
+        if not ask(calls, CALL, plugin):
             return FAILED
         is_finite = _add_score(calls.total, calls.offset if score == 0 else 0.0, calls.weights[score], calls.values)
-        if not is_finite and not _ask(calls, CHECK_SCORE, plugin):
+        if not is_finite and not ask(calls, CHECK_SCORE, plugin):
             return FAILED
     node = select_total(calls.total, calls.total.shape[0], draw)
     if node == FAILED:
-        _ask(calls, CHECK_TOTAL, 0)
+        ask(calls, CHECK_TOTAL, 0)
     return int(node)
-
-
-@inlined_kernel
-def _ask(calls: ArrayCalls, request: int, plugin: int) -> bool:
-    """Send a request to Python, and return whether it was answered."""
-    calls.message[REQUEST] = request
-    calls.message[PLUGIN] = plugin
-    call_address(calls.address)
-    return bool(calls.message[REQUEST] == ANSWERED)
 
 
 @no_refcount_kernel

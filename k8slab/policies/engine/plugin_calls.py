@@ -5,9 +5,8 @@ The inputs equal those of the stepwise path, but no snapshot is built unless a p
 
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator
-from contextlib import closing, contextmanager
-from ctypes import CFUNCTYPE, c_void_p
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
@@ -16,9 +15,11 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.cluster.columns import NodeColumns, PodColumns
-from k8slab.kernels.scheduling.array_calls import ANSWERED, CALL, CHECK_TOTAL, ENTRIES, REQUEST, ArrayCalls
+from k8slab.kernels.python_calls import CALL
+from k8slab.kernels.scheduling.array_calls import CHECK_TOTAL, ArrayCalls
 from k8slab.policies import uncached_cost
 from k8slab.policies.draws import Draws
+from k8slab.policies.engine.callback import Callback
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.node_plugins.inputs import PHYSICAL
 from k8slab.policies.node_plugins.views import Nodes, Pods, SomePods
@@ -29,10 +30,7 @@ lazy from k8slab.policies.policy import Policy
 
 type _Policy = Policy
 
-_Callback: Final = CFUNCTYPE(None)
 NO_DECISIONS: Final = np.zeros(0, dtype=np.int64)
-# About what a kernel that calls the plugins saves for each pod, against NumPy.
-SAVING_S: Final = 0.0006
 
 
 class SplitPolicy(NamedTuple):
@@ -64,17 +62,15 @@ class SplitPolicy(NamedTuple):
         return cls(policy, built_in, (*filters, *(score for score, _ in trailing)), weights)
 
 
-class PluginCalls:
+class PluginCalls(Callback):
     """The calls of the plugins for one batch of pods.
 
     rows        : int64[N]  the row in `nodes` of each node of the index
     run         : the caller's run of these pods, if it has one
     chosen      : int64[n]  the index nodes that the kernel has chosen so far
-    error       : the exception that has stopped the calls, which the caller must raise
     reads_state : whether a plugin has read an input for which the cluster's state must be current
     """
 
-    error: BaseException | None = None
     reads_state = False
 
     def __init__(
@@ -85,7 +81,9 @@ class PluginCalls:
         rows: Ints,
         seed: int,
         run: PlacementRun | None = None,
+        report: Callable[[int], bool] | None = None,
     ) -> None:
+        super().__init__(report)
         self.chosen = np.full(len(pods), -1, dtype=np.int64) if run is None else run.chosen
         self._policy = policy
         self._rows = rows
@@ -95,7 +93,6 @@ class PluginCalls:
         self._columns = SnapshotColumns(replace(nodes, requested=nodes.requested.copy()), pods)
         self._columns.seed = seed
         self._decision = Decision(cast(SchedulingSnapshot, self._columns), 0, self._columns.nodes, draws=Draws(seed))
-        self._message = np.zeros(ENTRIES, dtype=np.int64)
         self._values, self._total = np.empty((2, len(rows)))
         self._unset_scores = np.full(len(nodes), np.nan)
         # The pod that is being placed, and the time.
@@ -113,11 +110,10 @@ class PluginCalls:
         nodes, policy = self._columns.nodes, self._policy
         # Unlike the columns, the kernel has the amounts that pods are charged beyond their requests.
         nodes.requested[:, self._rows] = requested.astype(np.int64) * units
-        with closing(self._answers()) as answers:
-            next(answers)
-            callback = _Callback(partial(next, answers, None))
+        self._calls = list(map(self._bound_call, policy.called))
+        with self.listening() as call:
             yield ArrayCalls(
-                address=c_void_p.from_buffer(callback).value or 0,
+                address=call.address,
                 filters=len(policy.called) - len(policy.weights),
                 weights=policy.weights,
                 offset=offset,
@@ -131,30 +127,14 @@ class PluginCalls:
                 total=self._total,
             )
 
-    def _answers(self) -> Generator[None]:
-        """Answer one request for each `next`. A function would lose an exception from a signal before its `try`."""
-        message, called = self._message, self._policy.called
-        calls = list(map(self._bound_call, called))
-        try:
-            while True:
-                yield
-                request, plugin, self._pod, now_ns, _ = message.tolist()
-                self._note_request(now_ns)
-                if request == CALL:
-                    calls[plugin]()
-                elif request == CHECK_TOTAL:
-                    check_overflow(np.zeros((0, 1)), self._by_row(self._total, 0.0), self._scoring())
-                elif isinstance(item := called[plugin], UserScore) and item.normalizing is None:
-                    checked_scores(item.name, self._by_row(self._values, 0.0), self._scoring())
-                message[REQUEST] = ANSWERED
-        except BaseException as error:  # ctypes would only print it
-            # Without an open request, this is the GeneratorExit from `close`.
-            if message[REQUEST] != ANSWERED or not isinstance(error, GeneratorExit):
-                self.error = error
-                message[REQUEST] = CALL
-
-    def _note_request(self, now_ns: int) -> None:
-        """Do nothing, because the time stands still during a batch."""
+    def _answer(self, request: int, subject: int, pod: int, now_ns: int) -> None:
+        self._pod = pod
+        if request == CALL:
+            self._calls[subject]()
+        elif request == CHECK_TOTAL:
+            check_overflow(np.zeros((0, 1)), self._by_row(self._total, 0.0), self._scoring())
+        elif isinstance(item := self._policy.called[subject], UserScore) and item.normalizing is None:
+            checked_scores(item.name, self._by_row(self._values, 0.0), self._scoring())
 
     def _bound_call(self, item: UserFilter | UserScore) -> Callable[[], None]:
         """Return a function that calls a plugin for the current pod, and hands its output to the kernel."""
@@ -202,7 +182,7 @@ class PluginCalls:
         if name in plugin.declared or source == "allocatable":  # No node changes during a batch.
             return partial(columns.cached, (PluginCalls, plugin, name), partial(plugin.node_input, name, columns.nodes))
         if name == "nodes":
-            return lambda: _CurrentNodes(columns, plugin, self, self._time_s)
+            return lambda: CurrentNodes(columns, plugin, self, self._time_s)
         if name == "pod":
             return self._pod_reader(plugin)
         if name == "feasible":
@@ -259,7 +239,7 @@ class PluginCalls:
         return self._initial_nodes, self._columns.pods, node_rows
 
 
-class _CurrentNodes(Nodes):
+class CurrentNodes(Nodes):
     """The input `nodes`. An attribute that is not known to need less is read from a whole snapshot."""
 
     def __init__(self, columns: SnapshotColumns, plugin: UserPlugin, calls: PluginCalls, time_s: float) -> None:

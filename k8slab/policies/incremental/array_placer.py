@@ -7,23 +7,24 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
 from k8slab import kernels
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.kernels._numba.tiers import is_worth_calling
 from k8slab.kernels.runtime.fast_forward_columns import BOUND, NO_JOINS, FastForwardInput, FastForwardResult
 from k8slab.kernels.scheduling.array_calls import UNDECIDED
 from k8slab.policies.engine.compiled import tie_break_args
-from k8slab.policies.engine.plugin_calls import NO_DECISIONS, SAVING_S, PluginCalls, SplitPolicy
+from k8slab.policies.engine.plugin_calls import NO_DECISIONS, PluginCalls, SplitPolicy
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.interval_calls import IntervalCalls, RolledBackStep, RunningInterval
 from k8slab.policies.incremental.loop_call import LoopCall
+from k8slab.policies.incremental.optional_kernels import OptionalKernels
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.incremental.scan_cache import SHORT_RUN
 from k8slab.policies.incremental.service import PlacementService
@@ -33,6 +34,8 @@ from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.results import Decisions
 from k8slab.policies.user import UserFilter, UserScore
 lazy from k8slab.kernels.scheduling.score_index import ScoreIndex
+
+__getattr__ = lazy_getattr(__name__)  # names in stored pickles
 
 _CALLED: Final = "The array plugins are called for each pod, and the score index supplies the other filters and scores."
 _SCANNED: Final = "The array plugins are called for each pod, and the scan supplies the other filters and scores."
@@ -74,8 +77,7 @@ class ArrayPlacer(IndexedPlacer):
         self._open_step: RolledBackStep | None = None
         # Whether a plugin has read an input that needs the state. Each interval would then end at its first pod.
         self._reads_state = False
-        self._place_each = _OptionalKernels()
-        self._loop = _OptionalKernels()
+        self._place_each = OptionalKernels()
         self._fallback = _CallingPlacer(policy, state, seed, self._place_each)
 
     @property
@@ -104,7 +106,6 @@ class ArrayPlacer(IndexedPlacer):
 
     def _build(self) -> None:
         super()._build()
-        self._loop.is_used = False
         self._place_each.is_used = self._open_step is not None
 
     def _defers_build(self, rows: Ints) -> bool:
@@ -147,12 +148,7 @@ class ArrayPlacer(IndexedPlacer):
 
     def fast_forward_with_calls(self, interval: FastForwardInput, run: RunningInterval) -> FastForwardResult | None:
         """Simulate a first part of an interval, in which no node joins. Return None if that is not possible."""
-        # The pods that Jobs would create have no names yet.
-        if self._open_step is not None or self._reads_state or len(interval.successors.end):
-            return None
-        if (self._sees_failures and len(interval.queue)) or not self._loop.is_due(self._run_size):
-            return None
-        translated = self._for_index(interval)
+        translated = self._for_calls(interval) if self._open_step is None and interval.decisions is None else None
         if translated is None:
             return None
         table = self._built
@@ -161,14 +157,20 @@ class ArrayPlacer(IndexedPlacer):
             loop = LoopCall(self._state, translated, index, table.rows, self._tie_break)
             if not self._loop.accepts(self._run_size, loop.kernel, loop.arguments):
                 return None
-            result, self._open_step = calls.run(loop)
+            result = calls.run_loop(loop)
+        self._open_step = calls.open_step(result)
         # Only `place_each` can take the decisions of a step that the loop has rolled back.
         self._place_each.is_used |= self._open_step is not None
         self._reads_state |= calls.reads_state
         return result
 
-    def _for_index(self, interval: FastForwardInput) -> FastForwardInput | None:
+    def _for_calls(self, interval: FastForwardInput) -> FastForwardInput | None:
         """Translate an interval, and end it before a node joins or a pod of the fallback arrives."""
+        # The pods that Jobs would create have no names yet.
+        if self._reads_state or len(interval.successors.end):
+            return None
+        if (self._sees_failures and len(interval.queue)) or not self._loop.is_due(self._run_size):
+            return None
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():
             return None
@@ -187,11 +189,11 @@ class ArrayPlacer(IndexedPlacer):
 class _CallingPlacer(Placer):
     """Places the pods that the index cannot, such as those of Deployments, by a scan that calls the plugins."""
 
-    def __init__(self, policy: SplitPolicy, state: ClusterStatePort, seed: int, place_each: _OptionalKernels) -> None:
+    def __init__(self, policy: SplitPolicy, state: ClusterStatePort, seed: int, place_each: OptionalKernels) -> None:
         super().__init__(policy.whole, state, seed=seed)
         self._split = policy
         self._tables = TableCache(policy.built_in, state)
-        self._scan = _OptionalKernels()
+        self._scan = OptionalKernels()
         self._place_each = place_each
         # The pods so far that needed the scan.
         self._pods = 0
@@ -211,29 +213,3 @@ class _CallingPlacer(Placer):
                     if decisions is not None:
                         return replace(decisions, path_reason=_SCANNED)
         return super()._place_on_state(nodes, pods)
-
-
-class _OptionalKernels:
-    """Decides whether a run uses a kernel. After a refusal, it asks again when the run has grown by SHORT_RUN.
-
-    is_used : the decision, which holds until the index is built again and may need other machine code
-    """
-
-    is_used = False
-    _refused_size = 0
-
-    @property
-    def is_refused(self) -> bool:
-        """Whether the latest answer of `accepts` was no."""
-        return self._refused_size > 0 and not self.is_used
-
-    def is_due(self, size: int) -> bool:
-        """Return whether to prepare the arguments for `accepts`."""
-        return self.is_used or size > self._refused_size + SHORT_RUN
-
-    def accepts(self, size: int, kernel: Any, arguments: tuple[Any, ...]) -> bool:
-        """Return whether to make a call. This may wait for the compiler."""
-        if not self.is_used:
-            self.is_used = is_worth_calling(kernel, arguments, SAVING_S * (size - self._refused_size))
-            self._refused_size = self._refused_size if self.is_used else size
-        return self.is_used

@@ -16,17 +16,17 @@ The callback also shows the progress. Only Ctrl-C ends an interval there, so equ
 once the kernels are compiled.
 """
 
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.cluster.columns import NEVER, NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels.python_calls import STOP
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
@@ -35,7 +35,6 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     FastForwardInput,
     FastForwardResult,
 )
-from k8slab.kernels.scheduling.array_calls import STOP
 from k8slab.policies.engine.plugin_calls import PluginCalls, SplitPolicy
 from k8slab.policies.node_plugins import inputs
 from k8slab.policies.node_plugins.lifetimes import ESTIMATE_LABEL, expected_s
@@ -43,8 +42,6 @@ from k8slab.policies.node_plugins.pod_facts import WORK_LEFT
 from k8slab.policies.node_plugins.views import Pods, SomePods
 from k8slab.policies.user import UserPlugin
 lazy from k8slab.policies.incremental.loop_call import LoopCall
-
-_REPORT_EVERY_S: Final = 0.1
 
 
 class UsageAhead(Protocol):
@@ -65,8 +62,8 @@ class RunningInterval(Protocol):
 
     usage: UsageAhead | None
 
-    def catch_up(self, events: EventBuffer) -> None:
-        """Apply the interval's events so far, which end with the completions and arrivals of the current step.
+    def catch_up(self, events: EventBuffer, now_ns: int) -> None:
+        """Apply the interval's events so far, which end with the completions and arrivals of the step at `now_ns`.
 
         This is called at most once. The loop then rolls that step back, and the interval ends.
         """
@@ -98,14 +95,14 @@ class IntervalCalls(PluginCalls):
         seed: int,
         run: RunningInterval,
     ) -> None:
-        super().__init__(policy, state.node_columns(), state.pod_columns(interval.pods.row), rows, seed)
+        nodes, pods = state.node_columns(), state.pod_columns(interval.pods.row)
+        super().__init__(policy, nodes, pods, rows, seed, report=run.report)
         self._state = state
         self._pod_rows = interval.pods.row
         self._now_ns = -1
         self._running = run
         # Whether the loop is running, and the state lags behind it.
         self._is_ahead = False
-        self._next_report_s = time.perf_counter() + _REPORT_EVERY_S
         self._batch_sizes = _BatchSizes(state, interval.pods.row[interval.queue])
         self._ending_rows = interval.completions.row
         # The usage offset of the state's pods, and the last time at which it holds.
@@ -115,29 +112,30 @@ class IntervalCalls(PluginCalls):
         self._counted_events = 0
         self._pod_offsets: dict[int, Ints] = {}
 
-    def run(self, loop: LoopCall) -> tuple[FastForwardResult, RolledBackStep | None]:
-        """Run the loop. Return its result, and the step that it has rolled back after a call of the plugins, if any."""
+    def run_loop(self, loop: LoopCall) -> FastForwardResult:
+        """Run the loop, which calls this object."""
         self._events = loop.events
         self._events.at_ns.fill(NEVER)  # The events so far are then the ones before NEVER.
         self._is_ahead = True
         result, _ = loop.run()
         self._is_ahead = False
+        return result
+
+    def open_step(self, result: FastForwardResult) -> RolledBackStep | None:
+        """Return the step that the loop has rolled back after a call of the plugins, if any."""
         if self._now_ns != result.before_ns:
             # A second Ctrl-C can arrive before a request is read.
-            return result, None if self.error is None else RolledBackStep({}, self.error)
+            return None if self.error is None else RolledBackStep({}, self.error)
         # The buffer still has the events of that step. The last pod that the plugins saw may have got no node.
         bindings = self._bindings()
         decided = dict(zip(bindings.pod.tolist(), bindings.node.tolist(), strict=True))
         decided.setdefault(self._pod_rows.item(self._pod), -1)
-        return result, RolledBackStep(decided, self.error)
+        return RolledBackStep(decided, self.error)
 
-    def _note_request(self, now_ns: int) -> None:
+    def _answer(self, request: int, subject: int, pod: int, now_ns: int) -> None:
         self._now_ns = now_ns
         self._time_s = now_ns / 1e9
-        if (clock_s := time.perf_counter()) > self._next_report_s:
-            self._next_report_s = clock_s + _REPORT_EVERY_S
-            if self._running.report(now_ns):
-                self._message[STOP] = 1
+        super()._answer(request, subject, pod, now_ns)
 
     def update_state(self) -> None:
         super().update_state()
@@ -145,7 +143,7 @@ class IntervalCalls(PluginCalls):
             self._is_ahead = False
             self._message[STOP] = 1
             count = self._step().stop - len(self._bindings().pod)
-            self._running.catch_up(EventBuffer._make(column[:count].copy() for column in self._events))
+            self._running.catch_up(EventBuffer._make(column[:count].copy() for column in self._events), self._now_ns)
 
     def _usage_offset(self, measure: Callable[[], Ints]) -> Ints:
         """Add the loop's events to the offset of the state, which then need not catch up."""
@@ -187,9 +185,9 @@ class IntervalCalls(PluginCalls):
 
     def _pod_reader(self, plugin: UserPlugin) -> Callable[[], SomePods]:
         pods = Pods(self._columns.pods, plugin.declared)
-        special = _state_dependent(plugin, self._columns.pods) | {"name", "request", WORK_LEFT}
+        special = special_inputs(plugin, self._columns.pods)
         read = partial(self._pod_input, plugin, pods)
-        return lambda: _IntervalPod(pods, self._pod, self._now_ns, special, read)
+        return lambda: IntervalPod(pods, self._pod, self._now_ns, special, read)
 
     def _pod_input(self, plugin: UserPlugin, pods: Pods, pod: int, now_ns: int, name: str) -> Any:
         if name == "name":  # An array of all names would take longer than a short interval.
@@ -232,17 +230,17 @@ class _BatchSizes:
         return kinds.count(ADDED) + int(np.count_nonzero(fits)) == 1
 
 
-class _IntervalPod(SomePods):
-    """A pod that the state may not have added yet. `read` returns the attributes in `special`, for a pod and a time."""
+class IntervalPod[Rows: (int, Ints)](SomePods):
+    """A pod, or several, that the state may not have added yet. `read` returns the attributes in `special`."""
 
     def __init__(
-        self, pods: Pods, row: int, now_ns: int, special: set[str], read: Callable[[int, int, str], Any]
+        self, pods: Pods, rows: Rows, now_ns: int, special: set[str], read: Callable[[Rows, int, str], Any]
     ) -> None:
         self._pods = pods
-        self._rows: int = row
+        self._rows: Rows = rows
         self._now_ns = now_ns
         self._special = special
-        self._read_special = read
+        self._read_special: Callable[[Rows, int, str], Any] = read
 
     def _read(self, name: str) -> Any:
         if name in self._special:
@@ -250,9 +248,10 @@ class _IntervalPod(SomePods):
         return getattr(self._pods, name)[self._rows]
 
 
-def _state_dependent(plugin: UserPlugin, pods: PodColumns) -> set[str]:
-    """Return the attributes of `pod` that are computed, and are not known to depend on the pod's columns alone."""
+def special_inputs(plugin: UserPlugin, pods: PodColumns) -> set[str]:
+    """Return the attributes of `pod` that cannot be taken from those of all pods, such as any that needs the state."""
     # An invalid estimate gives a warning, which must not come before the pod arrives.
     static = (inputs.gpu_request,) if ESTIMATE_LABEL in pods.labels else (inputs.gpu_request, expected_s)
     sources = inputs.pod_sources(plugin.declared, pods)
-    return {name for name, source in sources.items() if callable(source) and source not in static}
+    computed = {name for name, source in sources.items() if callable(source) and source not in static}
+    return computed | {"name", "request", WORK_LEFT}

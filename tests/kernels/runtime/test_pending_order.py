@@ -3,8 +3,9 @@
 import numpy as np
 import pytest
 
-from k8slab.kernels.runtime.fast_forward import _set_backoff_windows, _sort_batch
+from k8slab.kernels.runtime.fast_forward import _sort_batch
 from k8slab.kernels.runtime.fast_forward_columns import IntervalPods, RetryRules
+from k8slab.kernels.runtime.loop_buffers import set_backoff_windows
 
 
 def random_pods(count: int, rng: np.random.Generator) -> IntervalPods:
@@ -31,5 +32,5 @@ def test_backoff_windows_match_numpy(backs_off):
     ends = (pods.since_ns + rules.backoff_ns.take(pods.failures, mode="clip")) // 4
     expected = window.copy()
     expected[pending] = np.where((ends >= 101 // 4) & backs_off, ends, -1)[pending]
-    _set_backoff_windows(101, pending, pods, rules, window)
+    set_backoff_windows(101, pending, pods, rules, window)
     assert window.tolist() == expected.tolist()

@@ -18,7 +18,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError, Interrupted, PluginError
-from k8slab.experiments.runtime.plugin_intervals import _has_code_ahead
+from k8slab.experiments.runtime.plugin_intervals import _settings_with_code
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from tests.support.simulation.logging_plugins import STATE_INPUTS, Scaler, random_services, random_simulation, record
 
@@ -46,7 +46,7 @@ def tightest(nodes, score):
 def stepwise():
     """Make every run count as too short for the kernels."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("k8slab.policies.incremental.array_placer.SHORT_RUN", sys.maxsize)
+        patch.setattr("k8slab.policies.incremental.optional_kernels.SHORT_RUN", sys.maxsize)
         yield
 
 
@@ -149,7 +149,7 @@ def test_schedule_reports_progress_after_every_100_pods(path, pods):
 @pytest.mark.long
 def test_paths_do_not_depend_on_the_speed_of_the_plugin(monkeypatch):
     quick = with_score(tightest).run("completion", progress=False).placement_paths
-    monkeypatch.setattr("k8slab.policies.incremental.interval_calls._REPORT_EVERY_S", -1.0)
+    monkeypatch.setattr("k8slab.policies.engine.callback._REPORT_EVERY_S", -1.0)
     assert with_score(tightest).run("completion", progress=False).placement_paths == quick
     assert [(use.path, use.attempts) for use in quick] == [("fast-forward", quick[0].attempts)]
 
@@ -315,4 +315,4 @@ WEB = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=3))
 )
 def test_any_foreign_code_but_controllers_and_reporters_counts_as_ahead_of_the_clock(parts, settings, is_ahead):
     simulation = k8slab.Simulation(CLUSTER, [WEB, *parts], policy=k8slab.score_plugin(tightest), **settings)
-    assert _has_code_ahead(simulation) is is_ahead
+    assert bool(_settings_with_code(simulation)) is is_ahead

@@ -75,6 +75,7 @@ class FastForwardMostFree(MostFree):
         return FastForwardResult(
             EventBuffer(events[0], events[1].astype(np.int8), events[2], events[3]),
             before_ns,
+            events[0].max(initial=-1),
             np.array(run.queue, dtype=np.int64),
             run.sequence,
             run.tried,
