@@ -33,7 +33,7 @@ from k8slab.cli.remedies import (
 from k8slab.cli.simulate import parse_time
 from k8slab.cli.usage_option import UsageOption
 from k8slab.errors import InputError
-lazy from k8slab.application.jobs.progress import Checkpoints
+lazy from k8slab.application.jobs.checkpoints import Checkpoints
 lazy from k8slab.application.jobs.queue_policy import load_queue
 lazy from k8slab.datasets import Cluster, Trace, example_trace, load_trace
 lazy from k8slab.datasets.inputs import read_cluster, with_mapped_tables

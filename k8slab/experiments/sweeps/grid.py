@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from k8slab import limits
 from k8slab.analysis.trials.labels import Label
-from k8slab.application.jobs.progress import Checkpoints
+from k8slab.application.jobs.checkpoints import Checkpoints
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy, default_queue_name
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.sweeps.labels import distinct_labels, label_among, label_of

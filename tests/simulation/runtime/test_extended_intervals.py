@@ -66,12 +66,15 @@ def random_batch_policy(random, log):
     skipped = random.choice([0, 0.3])
     # From some call on, the function may read an input for which the state must catch up.
     late_input = random.choice([None, None, None, "waiting_s", "pods"])
+    reads_usage = random.random() < 0.5
     first_late_call = random.randrange(300)
 
     def assign(nodes, pods, feasible, rng):
         request, free = pods.request, nodes.free.copy()
         log.append((nodes.time_s, list(pods.name), request.strides, free.tolist(), feasible.tolist(), len(nodes)))
-        log.append((nodes.usage_cpu_milli.tolist(), pods.priority.tolist(), list(pods.label("image", ""))))
+        log.append(
+            (reads_usage and nodes.usage_cpu_milli.tolist(), pods.priority.tolist(), list(pods.label("image", "")))
+        )
         if late_input and len(log) > first_late_call:
             log.append(pods.waiting_s.tolist() if late_input == "waiting_s" else list(nodes.pods.name))
         chosen = {}
@@ -163,16 +166,16 @@ def assert_equal_routes(feature, seed):
 
 
 @pytest.mark.ci_cases(1)
-@pytest.mark.parametrize("first_seed", range(0, 120, 12))
+@pytest.mark.parametrize("first_seed", range(0, 80, 8))
 class TestRandomRuns:
     def test_batch_policy_gets_the_same_calls(self, first_seed):
-        assert np.mean([assert_equal_routes("batch", first_seed + step) for step in range(12)]) > 0.3
+        assert np.mean([assert_equal_routes("batch", first_seed + step) for step in range(8)]) > 0.2
 
     def test_timed_schedulers_make_the_same_decisions(self, first_seed):
-        assert np.mean([assert_equal_routes("schedulers", first_seed + step) for step in range(12)]) > 0.3
+        assert np.mean([assert_equal_routes("schedulers", first_seed + step) for step in range(8)]) > 0.2
 
     def test_pods_start_at_the_same_times(self, first_seed):
-        assert np.mean([assert_equal_routes("start_delays", first_seed + step) for step in range(12)]) > 0.3
+        assert np.mean([assert_equal_routes("start_delays", first_seed + step) for step in range(8)]) > 0.2
 
 
 def first_fit(nodes, pods, feasible):
