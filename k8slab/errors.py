@@ -7,6 +7,7 @@
     │   ├── AmbiguousCell               a cell of a table has two readings, such as "1,500"
     │   ├── RefusedRun (PluginError)    a reporter cannot evaluate a run, such as one without a power curve
     │   ├── DamagedResult               a saved result that is incomplete or was changed
+    │   ├── NotSaved (AttributeError)   a member of a loaded result needs what the folder does not hold
     │   ├── MembershipError             a Raft membership change that is not currently allowed
     │   ├── EntryTooLarge               a proposal that exceeds the configured Raft entry size
     │   └── ForeignMessage              a Raft message from another cluster or from a non-member
@@ -35,7 +36,7 @@
     ├── OutputError (OSError)           a folder or file cannot be written
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
-Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
+Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`, `k8slab._results`,
 `k8slab.domain.ports.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`,
 `k8slab.datasets.tables.cells`, `k8slab.domain.pod_autoscaling.horizontal.values` and
 `k8slab.simulation.raft.invariants`.

@@ -6,7 +6,6 @@ from typing import Any, Final
 from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.analysis.methods.input_sentences import (
     checksum_sentence,
-    earlier_sentences,
     length_sentence,
     length_text,
     merged_sentences,
@@ -21,11 +20,10 @@ from k8slab.analysis.methods.paragraphs import (
     software,
     statistics_sentences,
 )
-from k8slab.analysis.methods.policy_text import SCHEDULER, estimate_sentences, is_built_in, policy_clauses
+from k8slab.analysis.methods.policy_text import SCHEDULER, is_built_in, policy_clauses
 from k8slab.analysis.reports.cautions import with_cautions
 from k8slab.analysis.runtime.input_summary import idle_settings
 from k8slab.application.jobs.papers import paper_sentences
-from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
 from k8slab.domain.cluster.resources import is_gpu
 from k8slab.domain.copying import without_keys
@@ -121,7 +119,7 @@ def procedure_sentences(placement: Placement) -> list[str]:
 def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     """Describe a simulation. With `against`, it was compared with an alternative."""
     manifest = run.manifest()
-    seeds = [run.simulation.seed] if against is None else against.seeds
+    seeds = [run._settings.seed] if against is None else against.seeds
     in_effect = _in_effect(run)
     settings = _phrases([in_effect], _MAIN_SETTINGS)
     if "actions" in manifest:
@@ -211,14 +209,13 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
     source = manifest["cluster"]["source"]
     nodes = source if source.startswith(POOL_SOURCE) else about["nodes"]
     factor = manifest.get("load_factor", 1)
-    sentences = about["input_sentences"] if "input_sentences" in about else _earlier_replay_sentences(replay)
     idle = about.get("idle_settings", ())
     policy = "" if "policy" in idle else f"the placement policy {manifest['policy']['name']} and "
     text = paragraph(
         f"We replayed {counted(jobs, 'job')} on {nodes} with the discrete-event simulator of "
         f"{software(manifest['versions'])}, under each queue policy ({joined(replay.runs)}), using "
         f"{policy}{seeds_text(replay.trials.seeds)}.",
-        *sentences,
+        *about["input_sentences"],
         f"A load factor of {factor:g} divided the submit times of the prepared workload." if factor != 1 else "",
         _resampling_sentence(manifest["resampling"]) if "resampling" in manifest else "",
         *(paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in manifest["queues"]),
@@ -239,16 +236,6 @@ def replay_sentences(runs: Mapping[str, RunRecord]) -> list[str]:
         end = "when the jobs had completed" if run.to_completion else f"at {format_duration(run.until_ns)}"
         by_queue[name].append(f"The runs ended {end}.")
     return merged_sentences(by_queue, "Under")
-
-
-def _earlier_replay_sentences(replay: QueueComparison) -> list[str]:
-    """Stand in for `replay_sentences` in a result of an earlier release, as far as its files allow."""
-    manifest = replay.manifest()
-    by_queue = {}
-    for entry, (name, run) in zip(manifest["queues"], replay.runs.items(), strict=True):
-        is_built_in = "order" not in entry and name in QUEUES  # only custom queues have hashes of their functions
-        by_queue[name] = estimate_sentences(QUEUES[name], run.built_frames.jobs) if is_built_in else []
-    return [*earlier_sentences(manifest, replay.notices), *merged_sentences(by_queue, "Under")]
 
 
 def _resampling_sentence(resampling: Mapping[str, Any]) -> str:

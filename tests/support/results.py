@@ -13,7 +13,7 @@ ENTRY_MODULES = (
     "k8slab.raft",
     "k8slab.conformance.runner",
     "k8slab.experiments.fgd.reproduce",
-    "k8slab.experiments.saved.restored",
+    "k8slab.experiments.saved.saved_tables",
 )
 # The classes of the other layers are inputs, or parts of the model.
 RESULT_LAYERS = ("k8slab.experiments.", "k8slab.operations.", "k8slab.conformance.", "k8slab.simulation.raft.")

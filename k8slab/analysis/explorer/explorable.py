@@ -11,7 +11,7 @@ class Explorable(ABC):
     # This class has no docstring, which a subclass without its own would show in help().
 
     @abstractmethod
-    def _explored_runs(self) -> Mapping[str, RunRecord | None]:
+    def _explored_runs(self) -> Mapping[str, RunRecord]:
         """Return the runs to show, by name."""
 
     def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
@@ -32,7 +32,6 @@ class Explorable(ABC):
         Raises
         ------
         InputError
-            If the extra `explore` is not installed, a comparison was loaded from a folder, or a run was saved before
-            release 0.3.0.
+            If the extra `explore` is not installed, or a loaded result lacks the pods of each node.
         """
         return explore_runs(self._explored_runs(), start, end)

@@ -58,8 +58,6 @@ class Explorer(WritesHtml, SuggestsNames):
     - With over 30,000 bars on screen, or rows thinner than two pixels, the view shows mean requests until you zoom in.
     - With over 300,000 pod intervals or waits, the view has only mean requests, in up to 500 time bins.
     - Of more than 20,000 events of one kind, the view has an even sample.
-
-    A run that release 0.3.0 saved has the causes of only its longest waits.
     """
 
     def __init__(self, title: str, timelines: Sequence[Timeline], axis: Axis, window: Window) -> None:
@@ -98,19 +96,13 @@ def require_bokeh() -> None:
     require("bokeh", "explore", "The explorer")
 
 
-def explore_runs(runs: Mapping[str, RunRecord | None], start: str | float | None, end: str | float | None) -> Explorer:
+def explore_runs(runs: Mapping[str, RunRecord], start: str | float | None, end: str | float | None) -> Explorer:
     """Return the view of runs by name, one above the other. See `Run.explore`."""
     require_bokeh()
-    records = {name: run for name, run in runs.items() if isinstance(run, RunRecord)}
-    if len(records) < len(runs):
-        raise InputError(
-            "a loaded comparison does not have the nodes of its runs. Run it again, and keep the view with "
-            ".explore().to_html('explorer.html')"
-        )
-    window = _window(start, end, max(run.until_ns for run in records.values()))
-    first, *others = records.values()
-    title = " vs. ".join(records) if others else ", ".join(filter(None, [*records, run_caption(first).rstrip(".")]))
-    timelines = [run_timeline(run, name) for name, run in records.items()]
+    window = _window(start, end, max(run.until_ns for run in runs.values()))
+    first, *others = runs.values()
+    title = " vs. ".join(runs) if others else ", ".join(filter(None, [*runs, run_caption(first).rstrip(".")]))
+    timelines = [run_timeline(run, name) for name, run in runs.items()]
     return Explorer(title, timelines, Axis.TIME, window)
 
 

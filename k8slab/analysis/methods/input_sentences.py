@@ -1,6 +1,6 @@
 """The sentences of a methods paragraph that follow from the record of the inputs. Saved results keep them."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Any, Final
@@ -21,7 +21,6 @@ from k8slab.analysis.runtime.input_summary import function_chose_nodes
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.scheduling.batch_scheduler import BatchScheduler
 from k8slab.datasets import Workload
-from k8slab.datasets.traces.card import changes_in
 from k8slab.domain.cluster.resources import MEMORY
 from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
 from k8slab.domain.notices import collected_warnings
@@ -40,7 +39,6 @@ from k8slab.units import counted, format_duration, joined
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.datasets import Cluster
 lazy from k8slab.domain.health.probe_times import Probes, timeout_ns_of
-lazy from k8slab.domain.notices import Notice
 lazy from k8slab.policies import Policy
 lazy from k8slab.simulation.runtime.settings import RunInputs
 
@@ -58,12 +56,6 @@ _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
 def change_sentence(subject: str, changes: Sequence[str]) -> str:
     """List what was done to an input after it was read; empty if nothing was."""
     return f"Preparation of {subject}: {'; '.join(changes)}." if changes else ""
-
-
-def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) -> list[str]:
-    """Stand in for `run_clauses` in a result of an earlier release, which has only its manifest and notices."""
-    sentences = [change_sentence("the workload", changes_in(notices)), policy_sentence(manifest["policy"])]
-    return list(filter(None, sentences))
 
 
 def size_clauses(cluster: Cluster, workload: Workload) -> list[Clause]:

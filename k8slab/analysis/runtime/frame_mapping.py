@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 lazy import pandas as pd
 
-from k8slab._results import separate_copy
+from k8slab._results import NotSaved, separate_copy
 from k8slab._suggestions import SuggestsKeys
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames
@@ -71,7 +71,7 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
         The waits, admissions, preemptions and quota usage under Kueue. Only for runs with `kueue`.
     """
 
-    # `RunRecord.built_frames` sets the next two attributes after it has created the object.
+    # `RunRecord.built_frames` sets the next two attributes after it has created the object. A loaded run has neither.
     job_outcomes: JobOutcomes
     # Adds the frames of custom reporters. Reading a built-in frame does not run them.
     _complete: Callable[[], None] | None = None
@@ -83,17 +83,26 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
     @cached_property
     def jobs(self) -> pd.DataFrame:
         """One row per submitted job, in order of submission."""
-        return jobs_frame(self.job_outcomes)
+        return jobs_frame(self.job_outcomes) if self._is_live else self._saved("jobs")
 
     @cached_property
     def job_segments(self) -> pd.DataFrame:
         """One row per interval in which a job held a constant set of pods."""
-        return segments_frame(self.job_outcomes)
+        return segments_frame(self.job_outcomes) if self._is_live else self._saved("job_segments")
 
     @cached_property
     def share_curves(self) -> ShareCurves:
         """The data of `run.plot.tenant_shares()`."""
         return share_curves(self.job_outcomes)
+
+    @property
+    def _is_live(self) -> bool:
+        return "job_outcomes" in vars(self)
+
+    def _saved(self, name: str) -> pd.DataFrame:
+        if name not in self._cache:
+            raise NotSaved(f"the saved result has no frame {name!r}: a run saves only the frames that it lists")
+        return self._built(name)
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name == "jobs":
@@ -121,9 +130,12 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
             raise AttributeError(name)
         if name in self._cache or name in list(self):
             return self[name]
+        if name in ("jobs", "job_segments"):  # Python also comes here if their properties raise NotSaved.
+            return cast("pd.DataFrame", object.__getattribute__(self, name))
         # A VerticalPodAutoscaler of a dump only applies the recommendation in its status.
         hint = 'Pass autoscalers=[VerticalAutoscaler(WORKLOAD, "off")]. ' if name == "recommendations" else ""
-        raise AttributeError(f"the run has no frame {name!r}. {hint}Available frames: {', '.join(self)}")
+        error = AttributeError if self._is_live else NotSaved
+        raise error(f"the run has no frame {name!r}. {hint}Available frames: {', '.join(self)}")
 
     def __iter__(self) -> Iterator[str]:
         if self._complete is not None:
@@ -131,7 +143,7 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
         return iter(self._cache)
 
     def __contains__(self, name: object) -> bool:
-        has_jobs = "job_outcomes" in vars(self) or "jobs" in vars(self)
+        has_jobs = self._is_live or "jobs" in vars(self)
         return name in self._cache or (name == "jobs" and has_jobs) or name in list(self)
 
     def __len__(self) -> int:
@@ -153,8 +165,7 @@ class FrameCopies(RunFrames):
     _pairs: dict[int, tuple[Any, Any]]
 
     def __init__(self, source: RunFrames) -> None:
-        earlier = vars(source).get("_lent", {}).values()  # the copies in a pickle of release 0.10.0
-        vars(self).update(_source=source, _pairs={id(pair[0]): pair for pair in earlier})
+        vars(self).update(_source=source, _pairs={})
 
     @property
     def jobs(self) -> pd.DataFrame:
@@ -191,7 +202,7 @@ class FrameCopies(RunFrames):
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the frames with the user's edits, and without the run."""
         names = [name for name in vars(self._source) if not name.startswith("_") and name != "job_outcomes"]
-        if "job_outcomes" in vars(self._source):
+        if self._source._is_live:
             names += ["jobs", "job_segments"]  # A run has them even if it does not list them.
         return type(self._source), (dict(self),), {name: getattr(self, name) for name in names}
 

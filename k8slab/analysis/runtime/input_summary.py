@@ -1,8 +1,8 @@
 """What the report of a run says about its inputs. Saved runs keep it in place of the simulation."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from textwrap import shorten
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 lazy import pandas as pd
@@ -13,8 +13,8 @@ from k8slab.datasets import Workload
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.policies import FILTERS
 from k8slab.simulation.runtime.ineffective import ineffective_settings
-from k8slab.simulation.runtime.setting_text import Row, value_row
-from k8slab.simulation.runtime.settings import SETTINGS, Setting
+from k8slab.simulation.runtime.setting_text import Row
+from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.simulation.runtime.settings import RunInputs
@@ -22,8 +22,20 @@ lazy from k8slab.simulation.runtime.settings import RunInputs
 InputRow = dict[str, str]
 IDLE: Final = "idle"
 _MAX_NOTEBOOK_WIDTH: Final = 400
-# Runs that were saved before release 0.3.0 have rows for these settings only. Replays have none.
-_IN_EARLIER_ROWS: Final = ("parts", "updates", "autoscalers", "faults", "health", "store", "namespaces")
+
+
+class RunSettings(NamedTuple):
+    """The settings of a run that its plots and tables name.
+
+    policy        : the name of the placement policy
+    queue         : the name of the queue policy
+    store_members : the size of the control plane's store, or None without one
+    """
+
+    policy: str
+    seed: int
+    queue: str
+    store_members: int | None
 
 
 class InputSummary(NamedTuple):
@@ -75,35 +87,15 @@ def input_rows(variants: Sequence[RunInputs]) -> list[InputRow]:
     rows = []
     for setting in SETTINGS:
         for distinct in dict.fromkeys(tuple(setting.table_rows(simulation)) for simulation in variants):
-            rows += [_input_row(setting.name, row) for row in distinct]
+            rows += [input_row(setting.name, row) for row in distinct]
     if count := sum(len(step.actions) for step in variants[0].manual_actions):
-        rows.append(_input_row("actions", Row("manual actions", f"{counted(count, 'action')}, listed in the manifest")))
+        rows.append(input_row("actions", Row("manual actions", f"{counted(count, 'action')}, listed in the manifest")))
     return rows
 
 
-def _input_row(setting: str, row: Row) -> InputRow:
+def input_row(setting: str, row: Row) -> InputRow:
+    """Return a row of `InputSummary.rows`."""
     return {**row._asdict(), "setting": setting}
-
-
-def completed_rows(saved: Sequence[InputRow], manifest: Mapping[str, Any]) -> list[InputRow]:
-    """Return the rows of a result. For one of an earlier release, add the missing settings from its manifest."""
-    if saved and "setting" in saved[0]:
-        return list(saved)
-    rows = [_input_row("", Row(row["kind"], row["text"])) for row in saved]
-    for setting in SETTINGS:
-        if not setting.is_in(manifest) or (saved and setting.name in _IN_EARLIER_ROWS):
-            continue
-        rows += [_input_row(setting.name, row) for row in _manifest_rows(setting, manifest[setting.name])]
-    return rows
-
-
-def _manifest_rows(setting: Setting, recorded: Any) -> list[Row]:
-    if setting.name == "controllers":
-        return [Row(f"controller {name}", text) for name, text in recorded.items()]
-    if setting.name in ("policy", "queue"):
-        return [Row(setting.label, recorded["name"])]
-    items = recorded if isinstance(recorded, list) else [recorded]
-    return [Row(setting.label, item) if isinstance(item, str) else value_row(setting.label, item) for item in items]
 
 
 def inputs_table(rows: Iterable[InputRow]) -> pd.DataFrame:

@@ -1,6 +1,5 @@
 """When pods and jobs waited for their items. It reads only frames, so that a loaded run has the same pictures."""
 
-from collections.abc import Mapping
 from typing import Final
 
 import numpy as np
@@ -33,8 +32,7 @@ def item_words(kind: str, name: str) -> str:
 
 def needed_items(frames: RunFrames) -> pd.DataFrame | None:
     """Return the built-in frame, or None. A custom reporter may have a frame of its name."""
-    # In a pickled replay of release 0.4.0, the frames are no mapping.
-    items = frames._built_in(FRAME) if isinstance(frames, Mapping) and FRAME in frames else None
+    items = frames._built_in(FRAME) if FRAME in frames else None
     return items if items is not None and {"pod", "kind", "outcome", "bound_s", "ready_s"} <= set(items) else None
 
 

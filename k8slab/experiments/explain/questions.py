@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 lazy import pandas as pd
 
+from k8slab._results import NotSaved
 from k8slab.analysis.explain.causes import Cause, reason_text
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
@@ -14,6 +15,7 @@ lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 lazy from k8slab.analysis.explain.reporter import WaitTables
 lazy from k8slab.analysis.explain.waits import causes_frame, find_longest
 lazy from k8slab.analysis.reports.prose_table import ProseTable
+lazy from k8slab.analysis.runtime.record import recorded
 lazy from k8slab.experiments.explain.clusters import PastCluster, cluster_at
 lazy from k8slab.experiments.explain.result import RunExplanation
 lazy from k8slab.experiments.explain.subjects import explain
@@ -29,15 +31,16 @@ class RunExplanations:
     """The explaining methods of a `Run`, whose `RunRecord` provides the attributes."""
 
     until_ns: int
-    _is_loaded: bool
 
     if TYPE_CHECKING:
 
         @property
+        def _is_loaded(self) -> bool: ...
+        @property
         def diagnosis(self) -> Diagnosis: ...
-        @property
+        @recorded
         def wait_tables(self) -> WaitTables | None: ...
-        @property
+        @recorded
         def waiting_kind(self) -> str: ...
 
     def explain(
@@ -200,7 +203,7 @@ class RunExplanations:
     def _past(self) -> Diagnosis:
         """Return the earlier states of the run. Raises InputError if it was loaded."""
         if self._is_loaded:
-            raise InputError(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
+            raise NotSaved(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
         return self.diagnosis
 
     def _saved_explanation(self, name: str | None, at: str | float | None, kind: str | None) -> RunExplanation:
@@ -208,7 +211,7 @@ class RunExplanations:
         rows = self.longest_waits()
         rows = rows if name is None else rows[rows["name"] == str(name)]
         if at is not None or kind not in (None, self.waiting_kind) or not len(rows):
-            raise InputError(_NO_JOURNAL)
+            raise NotSaved(_NO_JOURNAL)
         name, wait_s, cause, detail = rows[["name", "wait_s", "cause", "detail"]].iloc[0]
         answer = (
             f"{self.waiting_kind.capitalize()} {name} waited {format_duration(round(wait_s * SECOND_NS))}, mainly "

@@ -17,7 +17,7 @@ from k8slab.analysis.jobs.shown_waits import completion_metric, leading_times, w
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.reports.page import embed_plot, folded, section
-from k8slab.analysis.runtime.input_summary import InputRow, completed_rows, inputs_table
+from k8slab.analysis.runtime.input_summary import InputRow, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
@@ -96,7 +96,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         sections += _waits(comparison)
         details += _sections(comparison, distributions)
     sections += [*remedies, *about.get("sections", ())]
-    details.append(_inputs(comparison, source, completed_rows(about.get("inputs", ()), manifest)))
+    details.append(_inputs(comparison, source, about["inputs"]))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
     # The note of the section "Intervals" has the warning about unreliable intervals.
     notices = [notice for notice in comparison.notices if notice.code != "unreliable-interval"]
@@ -173,7 +173,7 @@ def metric_table(comparison: QueueComparison, metrics: Iterable[str]) -> pd.Data
 
 
 def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
-    """Return the causes of waiting, unless no job waited or an earlier release saved the result."""
+    """Return the causes of waiting, unless no job waited or they were not saved."""
     tables = {name: run.wait_tables for name, run in comparison.runs.items() if run.wait_tables is not None}
     if not any(len(causes) for causes, _ in tables.values()):
         return []

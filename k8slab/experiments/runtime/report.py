@@ -10,7 +10,7 @@ from k8slab._collector import infrequent_gc
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.reports.page import embed_plot, folded, report_page, section, versions_text
 from k8slab.analysis.runtime.headline import bad_outcomes
-from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
+from k8slab.analysis.runtime.input_summary import inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.plots.leading_plot import TIMELINE, Picture, leading_picture
 from k8slab.analysis.runtime.plots.run_plots import RunPlots, timeline
@@ -50,7 +50,7 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
         details = [pods, *details] if pods["figures"] else details
     return report_page(
         "simulation",
-        f"{run.simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
+        f"{run._settings.policy} on {run.nodes_text()} for {format_duration(run.until_ns)}",
         run.text if against is None else against.text,
         [*sections, *folded([*details, _inputs(run, manifest)])],
         scope="" if against is None else _own_summary(run, len(against.pairs)),
@@ -77,7 +77,7 @@ def _take_figure(picture: Picture, sections: list[dict[str, Any]]) -> dict[str, 
 
 def _own_summary(run: RunRecord, seeds: int) -> str:
     """Give the text of a run that is compared with another, and say which parts of the report are only about it."""
-    text = f"With {run.simulation.policy.name} and seed {run.simulation.seed}: {run.text}"
+    text = f"With {run._settings.policy} and seed {run._settings.seed}: {run.text}"
     if seeds == 1:
         return text
     scope = "The plots over time and the pod table show only that run."
@@ -93,7 +93,7 @@ def _facts(run: RunRecord) -> list[tuple[str, str]]:
         ("pods arrived", f"{metrics['pods_arrived'][0]:,.0f}"),
         ("mean running pods", gap_number(metrics["running_mean"][0], is_whole=True)),
         *((metric_label(name), format_metric(*metrics[name])) for name in shown if name in metrics),
-        ("seed", f"{run.simulation.seed}"),
+        ("seed", f"{run._settings.seed}"),
     ]
 
 
@@ -109,7 +109,7 @@ def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFram
     The metrics that end in "_told" count the rows of event tables. They are omitted if they are zero.
     """
     table = (
-        pd.DataFrame(columns=["metric", run.simulation.policy.name])
+        pd.DataFrame(columns=["metric", run._settings.policy])
         if against is None
         else against.table(against._plot_metrics())
     )
@@ -158,7 +158,7 @@ def _waits(run: RunRecord) -> list[dict[str, Any]]:
 
 
 def _inputs(run: RunRecord, manifest: dict[str, Any]) -> dict[str, Any]:
-    rows = [dict(row) for row in completed_rows(run.input_summary.rows, manifest)]
+    rows = [dict(row) for row in run.input_summary.rows]
     controllers = {f"controller {name}": name for name in manifest.get("controllers", ())}
     for row in rows:
         if row["kind"] in controllers:

@@ -225,7 +225,7 @@ def test_truncated_file_is_named(saved, file, tmp_path):
 
 @pytest.mark.parametrize(
     ("change", "message"),
-    [({"version": 2}, "format version 2, which is newer.*Upgrade k8slab"), ({"kind": "run"}, "was changed")],
+    [({"version": 3}, "format version 3, which is newer.*Upgrade k8slab"), ({"kind": "run"}, "was changed")],
 )
 def test_newer_or_edited_index_is_rejected(saved, change, message, tmp_path):
     index = shutil.copytree(saved, tmp_path / "copy") / "result.json"

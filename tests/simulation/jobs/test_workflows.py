@@ -202,7 +202,7 @@ def test_pods_of_a_job_object_form_no_workflows():
 def test_stage_that_is_a_gang_is_reported_if_its_further_pods_wait(instances, codes):
     trace = load_trace(io.StringIO(f"workflow,submit,duration,pods,min_count,cpu\nw,0,10,{instances},1,0.5"))
     run = Simulation(NODE, trace.workload(NODE), queue="fcfs").run("completion")
-    assert [notice.code for notice in run.__k8slab_end_notices__] == codes
+    assert [notice.code for notice in run._end_notices] == codes
 
 
 def test_plugin_of_a_placement_gets_the_default_of_a_workflow_attribute():

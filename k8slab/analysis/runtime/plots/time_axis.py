@@ -51,8 +51,8 @@ def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_leas
 
 def run_caption(run: RunRecord) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
-    setup = run.simulation
-    return f"{setup.policy.name}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {setup.seed}."
+    settings = run._settings
+    return f"{settings.policy}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {settings.seed}."
 
 
 def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properties: Any) -> None:
