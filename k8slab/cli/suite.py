@@ -80,7 +80,7 @@ def suite_command(
 
 
 def _print_summary(result: SuiteComparison) -> None:
-    print_table(result.table().drop(columns="worst input"))
+    print_table(result.table())
     show_answer(result.answer())
 
 

@@ -10,7 +10,6 @@ from k8slab.analysis import style
 from k8slab.analysis.plotting.plot_namespace import PlotNamespace
 from k8slab.analysis.trials.contrast import NOT_RANKED
 from k8slab.analysis.trials.figure import change_label, draw_question
-from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
 from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.errors import InputError
@@ -54,8 +53,8 @@ class TrialPlots(PlotNamespace):
         result = self._result
         if not result.trials.metrics:
             raise InputError("nothing to plot: no run succeeded")
-        metric = metric or study_of(result).metrics[0]
-        trials = study_of(result).trials
+        metric = metric or result._metrics[0]
+        trials = result._compared_trials
         intervals = trials.intervals(metric)
         values = trials.values(metric)
         rows = np.arange(len(trials.built_keys))
@@ -96,7 +95,7 @@ class TrialPlots(PlotNamespace):
         matplotlib.axes.Axes
             The axes of the plot. Of more than 50 differences, it has the 50 largest.
         """
-        contrast = study_of(self._result).contrast(metric, baseline)
+        contrast = self._result._contrast(metric, baseline)
         if not contrast.others:
             raise InputError("nothing to plot: there is no variant besides the baseline. Use plot.means()")
         largest = contrast.gaps["mean"][contrast.others].abs().fillna(0).nlargest(_MAX_DIFFERENCES)
@@ -130,11 +129,11 @@ class TrialPlots(PlotNamespace):
         For each metric, that figure has the levels, and under them the paired differences. With `ax`, there is room
         only for `differences`.
         """
-        if metric is not None or not study_of(self._result).compares_variants:
+        if metric is not None or not self._result._study().compares_variants:
             return self.means(metric, ax)
         if ax is not None:
             return self.differences(ax=ax)
-        contrasts = study_of(self._result).contrasts
+        contrasts = self._result._study().contrasts
         return draw_question(plt.figure(layout="constrained", FigureClass=style.PaperFigure), contrasts)
 
     def _variant_names(self, metric: str) -> list[str]:

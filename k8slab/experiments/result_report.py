@@ -21,7 +21,6 @@ from k8slab.analysis.reports.page import (
 from k8slab.analysis.style import PaperFigure
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.figure import draw_question
-from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.remarks import other_outcomes_text
 from k8slab.analysis.trials.text import key_cells
 from k8slab.analysis.trials.unsettled import unsettled_note
@@ -50,17 +49,18 @@ def page(
     overview : the first figure; by default that of the means. The figure of a stated question precedes it
     """
     manifest = result.manifest()
-    contrasts = study_of(result).contrasts
+    study = result._study()
+    contrasts = study.contrasts
     first: list[Section] = []
     lead = overview
-    if study_of(result).compares_variants:
+    if study.compares_variants:
         lead = _question_figure(contrasts)
         first = [_question_section(result), *([section("Overview", figures=[overview])] if overview else [])]
     elif contrasts:
         lead = overview or means_figure(result, contrasts[0].metric)
         if contrasts[0].others:
             first = [_question_section(result, _differences_figure(result, contrasts[0]))]
-    if others := other_outcomes_text(study_of(result)):
+    if others := other_outcomes_text(study):
         first.append(section("Other outcomes", others))
     return report_page(
         manifest["kind"],
@@ -77,8 +77,8 @@ def page(
 
 
 def _question_section(result: TrialResult, *figures: Image) -> Section:
-    title = f"Against {study_of(result).contrast().short_baseline}"
-    tables, note = result._question_tables()
+    title = f"Against {result._contrast().short_baseline}"
+    tables, note = TrialResult._page_tables(result)  # A suite has its own table in another section.
     return section(title, note, figures=figures, blocks=list(map(grouped_block, tables)))
 
 
@@ -112,11 +112,11 @@ def means_section(result: TrialResult, metrics: Sequence[str]) -> Section:
 
 def differences_sections(result: TrialResult, metrics: Sequence[str], baseline: Any = None) -> list[Section]:
     """Return the folded table of differences and p-values, unless there are none."""
-    contrasts = [study_of(result).contrast(metric, baseline) for metric in metrics]
+    contrasts = [result._contrast(metric, baseline) for metric in metrics]
     rows = []
     for contrast in contrasts:
         names = key_cells(contrast.trials.built_keys)
-        for variant in filter(contrast.tests.__contains__, study_of(result).row_order(contrast)):
+        for variant in filter(contrast.tests.__contains__, result._row_order(contrast)):
             p_value = contrast.tests[variant].p_value
             p_text = "" if math.isnan(p_value) else f"{p_value:.3g}"
             rows.append(

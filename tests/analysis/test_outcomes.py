@@ -95,16 +95,16 @@ def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
 def test_significance_is_that_of_the_differences_from_the_baseline():
     short, long = np.arange(7.0), 100 + 2 * np.arange(7.0)
     text = backtest_of(a=short, b=long, c=[-1, *short[1:]]).text
-    assert re.search(r"higher with b: 1m 46s against 3s\. It is not clearly different with c", text)
+    assert re.search(r"higher with b: 1m 46s against 3s \(95 % CI [^)]*\)\. It is not clearly different with c", text)
     assert "chance" not in text
 
 
 @pytest.mark.long
-def test_tables_keep_their_columns_and_gain_the_leading_metrics():
+def test_tables_start_with_the_leading_metrics():
     frame = backtest_of(a=[0], b=[0]).frame.assign(oom_kills=[0.0, 7.0])
     result = Backtest(frame, ("a", "b"), 60 * 10**9, 3600 * 10**9)
     assert result.leading_metrics == ["oom_kills"]
-    assert list(result.table().filter(regex="^[^:]*$"))[1:] == [*map(result.heading, result.main_metrics), "OOM kills"]
+    assert list(result.table().filter(regex="^[^:]*$"))[1:3] == ["OOM kills", result.heading(result.main_metrics[0])]
     assert "OOM kills" in result.to_latex()
 
 
@@ -175,7 +175,7 @@ def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
 def test_counterfactual_reports_a_harm_that_only_one_side_can_have():
     result = incident([]).counterfactual(faults=[sim.ListedFailures(events=[{**DOWN, "duration": 30}])], **QUIET)
     lost = result.other.metrics["lost_replica_seconds"][0]
-    assert re.search(rf"replica-seconds lost to failures is .*: {lost:.0f} against 0\.", result.text)
+    assert re.search(rf"replica-seconds lost to failures is {lost:.0f}.*, against 0\.", result.text)
 
 
 @pytest.mark.long
@@ -201,7 +201,7 @@ def test_default_pareto_plot_separates_pod_autoscalers_on_both_axes():
     variants = {f"target {target}": sim.HorizontalAutoscaler("web", 1, 12, target=target) for target in (45, 90)}
     result = k8slab.backtest(k8slab.Simulation(nodes(), service), variants, until=900, seeds=1, **QUIET)
     ax = result.plot.pareto(ax=Figure().subplots())
-    assert "Overload" in ax.get_xlabel()
+    assert "CPU demand above requests" in ax.get_xlabel()
     assert np.ptp(np.vstack([points.get_offsets() for points in ax.collections]), axis=0).all()
 
 

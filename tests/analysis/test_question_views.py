@@ -15,7 +15,6 @@ from matplotlib.text import Text
 import k8slab
 from k8slab.analysis.reports.latex import grouped_latex, grouped_points
 from k8slab.analysis.trials.figure_layout import layout_of
-from k8slab.analysis.trials.question import study_of
 
 QUIET = {"workers": 1, "progress": False}
 NAMES = ["kube-default", "most-allocated", "requested-to-capacity", *(f"policy-{letter}" for letter in "abcdefghi")]
@@ -75,7 +74,7 @@ def texts(figure):
     ],
 )
 def test_numeric_parameter_is_the_x_axis_and_conditions_are_series_or_panels(grid, parameter, series, panels):
-    layout = layout_of(study_of(swept(1, **grid)).contrast())
+    layout = layout_of(swept(1, **grid)._contrast())
     assert (layout.parameter, layout.distinct(layout.series), layout.distinct(layout.panels)) == (
         parameter,
         series,
@@ -157,7 +156,7 @@ def test_cdf_has_a_step_for_each_seed():
 @pytest.mark.long
 def test_table_groups_its_headings_and_marks_significant_changes():
     result = swept(**LOADS)
-    (table,) = result._question_tables()[0]
+    (table,) = result._page_tables()[0]
     assert list(table.columns[:5]) == [
         ("", "load"),
         ("", "policy"),
@@ -177,7 +176,7 @@ def test_page_table_has_the_guardrail_that_the_text_uses_with_equal_decimals():
         return {"bill": replicas, "overload_percent": undone, "unserved_load_percent": undone}
 
     result = k8slab.sweep(measure, {"replicas": [1, 2]}, seeds=2, metric="bill", workers=1, progress=False)
-    (table,) = result._question_tables()[0]
+    (table,) = result._page_tables()[0]
     assert table.iloc[:, 4:].to_dict("list") == {(result.heading("unserved_load_percent"), "mean"): ["21.1", "0.4"]}
 
 
@@ -188,7 +187,7 @@ def test_page_table_omits_a_guardrail_that_only_the_condition_changes_and_rounds
 
     question = {"metric": "bill", "baseline": {"policy": 0}}
     result = k8slab.sweep(measure, {"policy": [0, 1], "load": [1, 2]}, seeds=6, workers=1, progress=False, **question)
-    (table,) = result._question_tables()[0]
+    (table,) = result._page_tables()[0]
     assert table.columns[-1] == ("bill", "change")
     assert table["bill", "difference"].iloc[1].startswith("0 (-")
 
@@ -200,7 +199,7 @@ def test_latex_aligns_means_at_their_decimal_points():
 
 @pytest.mark.long
 def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
-    (table,) = swept(2, ("hit_percent", "wait"), **PAIR)._question_tables()[0]
+    (table,) = swept(2, ("hit_percent", "wait"), **PAIR)._page_tables()[0]
     assert table["hit (%)"].to_dict("list") == {"mean": ["90", "91"], "difference (pp)": ["", "+1"]}
 
 
@@ -226,7 +225,7 @@ def test_latex_table_fits_seven_inches(metrics, blocks, tmp_path):
     command = ["pdflatex", "-interaction=nonstopmode", "table.tex"]
     log = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
     width = float(re.search(r"W=([\d.]+)pt", log)[1])
-    tables = result._question_tables()[0]
+    tables = result._page_tables()[0]
     assert len(tables) == blocks
     assert width <= 7 * 72.27
     assert width == pytest.approx(max(map(grouped_points, tables)), rel=0.04)

@@ -32,7 +32,8 @@ def swept(waits, grid=None, seeds=5, **question):
 def test_clear_difference_leads_and_noise_is_not_clearly_different():
     first, finding, _ = swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}, **ASKED).text.splitlines()
     assert first.endswith(ONE_HEDGE)
-    assert finding.startswith("wait is 10 % higher with worse: 110 against 100. It is not clearly different with noisy")
+    assert finding.startswith("wait is 10 % higher with worse: 110 against 100 (95 % CI 8.2 to 12 higher). It is not")
+    assert "not clearly different with noisy" in finding
     assert "chance" not in finding
 
 
@@ -45,7 +46,7 @@ def test_with_few_seeds_the_metric_whose_interval_excludes_zero_leads():
     result = k8slab.sweep(trial, {"x": [0, 1]}, seeds=3, **QUIET)
     assert result.leading_metrics[0] == "steady"
     assert result.effects()[["metric", "verdict"]].to_numpy().tolist() == [["steady", "too few seeds"]]
-    assert list(result.table().columns)[:5] == ["x", "scattered 3", "scattered 2", "scattered 1", "steady"]
+    assert list(result.table().columns)[:3] == ["x", "steady", "steady: difference"]
 
 
 def test_noise_alone_is_no_finding():
@@ -67,12 +68,12 @@ def test_hedge_stays_with_its_claim_beside_a_significant_difference():
     waits = {"base": base, "half": base / 2, "worse": base + np.array([16] * 5 + [0] * 3)}
     first, finding, *_ = swept(waits, seeds=8, **ASKED).text.splitlines()
     assert "chance" not in first
-    assert finding.endswith("lower with half: 50 against 100. It is 10 % higher with worse (which may be chance).")
+    assert finding.endswith("(95 % CI 49 to 51 lower). It is 10 % higher with worse (which may be chance).")
 
 
 def test_sweep_without_a_question_does_not_lead_with_a_noisy_extreme():
     text = swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}).text
-    assert "higher with worse: 110 against 100. It is not clearly different with noisy" in text
+    assert "worse: 110 against 100 (95 % CI 8.2 to 12 higher). It is not clearly different with noisy" in text
     assert "any difference may be chance" in text
     assert "does not differ clearly" in swept({"base": BASE, "noisy": NOISY}).text
 

@@ -91,7 +91,7 @@ def test_load_that_pods_can_receive_is_not_called_unserved(usage):
         return k8slab.Simulation(NODE, web, usage=usage, start_ready=True).run("1m", progress=False)
 
     result = k8slab.sweep(simulate, {"request": [2, 1]}, 1, metric="cpu_requested_mean", better="lower", **QUIET)
-    assert "adds 50 percentage points to the CPU demand above requests." in result.text
+    assert "adds 50 percentage points to the CPU demand above requests, compared with" in result.text
 
 
 @pytest.mark.long
@@ -111,5 +111,4 @@ def test_name_of_a_metric_in_a_sentence_has_the_words_of_its_label():
 
     metrics = [metric for source in SOURCES.values() for metric in source.values()]
     differing = {metric.name for metric in metrics if not stems(metric.label) <= stems(metric.subject)}
-    # These say the same in other words, such as "pods that miss the SLO" for "SLO violations".
-    assert differing == {"slo_missed_percent", "outages_unfinished", "ended_ns"}
+    assert differing == {"ended_ns"}

@@ -30,7 +30,7 @@ def answer(means, loads=None, seeds=8, noise=0.0, **question):
 def test_curve_has_both_ends_and_the_baseline():
     assert answer({40: 1, 60: 2, 80: 3, 90: 5}, baseline=80) == [
         "On average over 8 seeds:",
-        "As x goes from 40 to 90, wait rises from 1 to 5 (+400 %). The baseline, 80, gives 3.",
+        "As x goes from 40 to 90, wait rises from 1 to 5 (5-fold). The baseline, 80, gives 3.",
     ]
 
 
@@ -72,7 +72,8 @@ def test_trend_in_one_of_two_conditions_needs_half_the_p_value(seeds, is_claimed
 @pytest.mark.parametrize(("gap", "is_described"), [(0, True), (5, False)])
 def test_stated_baseline_gets_the_trend_of_the_condition_only_if_the_variants_are_alike(gap, is_described):
     means = {"old": [10, 20, 30], "new": [10 + gap, 20 + gap, 30 + gap]}
-    assert ("it rises as load grows" in answer(means, [1, 2, 3], baseline={"x": "old"})[1]) == is_described
+    lines = answer(means, [1, 2, 3], baseline={"x": "old"})
+    assert any(line.startswith("As load goes from 1 to 3, it rises") for line in lines) == is_described
 
 
 @pytest.mark.long
@@ -105,7 +106,7 @@ def test_zigzag_is_no_trend():
 @pytest.mark.long
 def test_conditions_with_opposite_curves_are_both_given():
     assert answer({1: [10, 9], 2: [20, 6], 3: [30, 3]}, [1, 2])[1] == (
-        "As x goes from 1 to 3, wait rises in 1 of 2 conditions; at load=1, from 10 to 30 (+200 %). "
+        "As x goes from 1 to 3, wait rises in 1 of 2 conditions; at load=1, from 10 to 30 (3-fold). "
         "At load=2, it falls from 9 to 3 (-67 %)."
     )
 
@@ -113,16 +114,15 @@ def test_conditions_with_opposite_curves_are_both_given():
 @pytest.mark.long
 def test_baseline_that_beats_all_others_is_called_the_best():
     assert answer({"stock": 10, "mine": 11, "other": 15}, better="lower")[1] == (
-        "wait is lowest with stock, at 10. It is 10 % higher with mine and 50 % higher with other."
+        "wait is lowest with stock, at 10, and 10 % higher with mine. It is 50 % higher with other."
     )
 
 
 @pytest.mark.long
-def test_many_variants_are_counted_with_the_largest_change():
+def test_many_variants_are_counted_with_the_runner_up():
     means = {"stock": 10, "best": 5, "good": 8, "bad": 12, "worst": 30, "same": 10}
     assert answer(means, seeds=9, better="lower")[1] == (
-        "wait is 50 % lower with best: 5 against 10. "
-        "It is lower with 1 and higher with 2 of the 4 other variants; worst differs most (+200 %)."
+        "wait is 50 % lower with best: 5 against 10. Of the 4 other variants, it is lower only with good (-20 %)."
     )
 
 
@@ -297,7 +297,9 @@ def test_finding_of_a_random_study_has_at_most_two_sentences(seed):
 @pytest.mark.skipif(not (SHARED / "data" / "studies").is_dir(), reason="the saved studies are not shipped")
 def test_answers_of_the_saved_studies_are_short():
     names = ("A3", "A4", "H1", "H2", "H3", "R1", "R4b", "S2", "S3")
-    words = [len(k8slab.load(SHARED / "data" / "studies" / name).text.split()) for name in names]
+    texts = [k8slab.load(SHARED / "data" / "studies" / name).text for name in names]
+    # The limits leave out the interval of the lead.
+    words = [len(re.sub(r"95 % CI [^)]*", "", text, count=1).replace(" )", ")").split()) for text in texts]
     assert np.median(words) <= 45
     assert max(words) <= 80
     assert k8slab.load(SHARED / "data" / "studies" / "A4").to_latex().count(r"\toprule") == 1

@@ -80,9 +80,14 @@ def test_warning_that_counts_pods_appears_once_in_each_output(returns_run, tmp_p
         result = k8slab.sweep(trial, {"policy": ["first-fit", "worst-fit"]}, seeds=4, metric="energy", **QUIET)
     assert len(caught) == 1
     result.save(tmp_path / "sweep")
-    for text in result.to_latex(), k8slab.load(tmp_path / "sweep").methods(), saved_words(result.plot(), tmp_path):
+    for text in (
+        result.to_latex(),
+        k8slab.load(tmp_path / "sweep").methods(),
+        saved_words(result.plot(), tmp_path, width=20),
+    ):
         assert len(re.findall(r"usage of \d+ to \d+ pods is assumed", text)) == text.count("assumed") == 1
-    assert "assumed" not in saved_words(result.plot(), tmp_path, notes=False)
+    assert "See the methods for 1 warning." in saved_words(result.plot(), tmp_path)
+    assert "warning" not in saved_words(result.plot(), tmp_path, notes=False).lower()
     assert ("Pods had a constant CPU usage of 60% of the requests." in result.methods()) == returns_run
 
 
@@ -130,7 +135,7 @@ def test_warning_during_a_run_reaches_every_output(kind, tmp_path):
             warnings.simplefilter("always", k8slab.InputWarning)
             result = STUDIES[kind](Scaler(period))
         plot = result.plot.timeline() if isinstance(result, k8slab.Run) else result.plot.means()
-        texts = result.to_latex(), result.methods(), saved_words(plot, tmp_path)
+        texts = result.to_latex(), result.methods(), saved_words(plot, tmp_path, width=20)
         assert [len(caught), *(text.count("which favors it") for text in texts)] == [count] * 4
 
 

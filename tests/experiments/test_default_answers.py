@@ -82,7 +82,7 @@ def test_grid_compares_with_the_first_value_within_conditions():
         return {"outage": outage[protocol][delay] + seed}
 
     result = k8slab.sweep(trial, {"protocol": list(outage), "delay": range(3)}, **QUIET)
-    assert "Against stock, outage is 193 to 456 % higher with slow in every condition" in result.text
+    assert "outage is 2.9- to 5.6-fold higher with slow in every condition" in result.text
     assert "It is 18 % lower with mine at delay=2, but 13 % higher at delay=0." in result.text
     assert re.search(r"mine 2 outage .100 \S+ lower", re.sub(r"(<[^>]*>|\s)+", " ", result._report_html()))
     assert set(result.differences()["baseline"]) == {"protocol=stock, delay=0"}

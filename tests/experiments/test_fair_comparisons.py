@@ -60,7 +60,7 @@ def replay(rows, queue, metric="wait_mean"):
     ],
 )
 def test_price_and_longest_wait_count_if_clearly_a_quarter_worse(metrics, loss):
-    assert swept(metrics).text.partition("Trade-off: against old, new ")[2] == loss
+    assert swept(metrics).text.partition("Trade-off: new ")[2].replace(", compared with old", "") == loss
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_win_bought_with_replicas_names_them(kind, metric):
 def test_win_by_starving_a_job_names_its_wait():
     # The wide job waits until the last other job ends, for 2,040 s. Under fcfs, the second job waits longest: 650 s.
     result = replay([*((50 * i, 100, 1) for i in range(40)), (10, 600, 4)], NARROW_FIRST)
-    assert result.text.endswith("mine adds 23m 10s to the maximum first-start wait.")
+    assert result.text.endswith("mine adds 23m 10s to the maximum first-start wait, compared with fcfs.")
     assert result.table()["maximum first-start wait (s)"].tolist() == ["650", "2,040"]
 
 

@@ -109,7 +109,7 @@ def study(function, values, metric, seeds):
 )
 def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
     text = study(function, values, metric, seeds=2).text
-    assert re.search(rf"^Trade-off: against x={values[0]}, x={values[1]} .*{catch}", text, re.MULTILINE), text
+    assert re.search(rf"^Trade-off: x={values[1]} .*{catch}.*, compared with x={values[0]}", text, re.MULTILINE), text
 
 
 @pytest.mark.long
@@ -184,4 +184,4 @@ def test_released_bad_design_has_its_catch(metric):
         return bad.service(autoscalers=[{"good": bad.HPA, "bad": bad.NEVER_SCALING}[variant]]).run("2m", progress=False)
 
     text = k8slab.sweep(trial, {"variant": ["good", "bad"]}, 1, metric=metric, **QUIET).text
-    assert re.search(r"against good, bad adds \d\d percentage points to the CPU demand above requests", text)
+    assert re.search(r"bad adds \d\d percentage points to the CPU demand above requests.*, compared with good", text)

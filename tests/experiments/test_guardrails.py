@@ -38,22 +38,23 @@ def trade_off(metrics, grid=None, metric="cost", **question):
 @pytest.mark.parametrize(
     ("metrics", "expected"),
     [
-        ({"cost": [2, 1], "placed": [9, 8]}, "against old, new leaves 1 more pod unplaced"),
-        ({"cost": [1, 2], "evictions": [5, 2]}, "against new, old evicts 3 more running pods"),
+        ({"cost": [2, 1], "placed": [9, 8]}, "new leaves 1 more pod unplaced, compared with old"),
+        ({"cost": [1, 2], "evictions": [5, 2]}, "old evicts 3 more running pods, compared with new"),
         (
             {"cost": [2, 1], "jobs_unfinished": [0, [1] + [0] * 7]},
-            "against old, new leaves 1 more job unfinished (in 1 of 8 seeds)",
+            "new leaves 1 more job unfinished (in 1 of 8 seeds), compared with old",
         ),
         (
             {"cost": [2, 1], "overload_percent": [1, 91], "recoveries_unfinished": [0, 1]},
-            "against old, new adds 90 percentage points to the CPU demand above requests "
-            "and leaves 1 more recovery unfinished",
+            "new adds 90 percentage points to the CPU demand above requests "
+            "and leaves 1 more recovery unfinished, compared with old",
         ),
-        ({"cost": [2, 1], "replica_hours": [8, 1]}, "against old, new provides 7 fewer replica-hours"),
+        ({"cost": [2, 1], "replica_hours": [8, 1]}, "new provides 7 fewer replica-hours, compared with old"),
         ({"cost": [2, 1], "replica_hours": [8, 1], "unserved_load_percent": [0, 0]}, ""),
         (
             {"cost": [2, 1], "availability_percent": [88, 27], "availability_after_start_percent": [95, 100]},
-            "against old, new spends 61 percentage points more of the time without a leader (with the first election)",
+            "new spends 61 percentage points more of the time without a leader (with the first election), "
+            "compared with old",
         ),
         ({"cost": [2, 1], "availability_percent": [88, 86], "availability_after_start_percent": [95, 95]}, ""),
         ({"cost": [2, 1], "placed": [8, 9]}, ""),
@@ -71,7 +72,7 @@ def test_winner_is_named_with_what_it_gave_up(metrics, expected):
 def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
     grid = {"design": ["old", "new"], "size": [1, 2]}
     text = trade_off({"cost": [2, 20, 1, 10], "placed": [9, 9, 8, 2]}, grid)
-    assert text == "Trade-off: against old, new at size=2 leaves 7 more pods unplaced."
+    assert text == "Trade-off: at size=2, new leaves 7 more pods unplaced, compared with old."
 
 
 @pytest.mark.long
@@ -87,8 +88,8 @@ def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_n
     ("unfinished", "expected"),
     [
         ([1] + [0] * 7, ""),
-        (5, "Side effect: against new, old leaves 5 more jobs unfinished."),
-        ([500] * 3 + [0] * 5, "Side effect: against new, old leaves 500 more jobs unfinished (in 3 of 8 seeds)."),
+        (5, "Side effect: old leaves 5 more jobs unfinished, compared with new."),
+        ([500] * 3 + [0] * 5, "Side effect: old leaves 500 more jobs unfinished (in 3 of 8 seeds), compared with new."),
     ],
 )
 def test_baseline_that_loses_in_the_first_metric_is_named_unless_it_rarely_loses_one_item(unfinished, expected):
@@ -106,7 +107,7 @@ def test_tie_favors_a_variant_only_if_no_metric_has_a_winner():
     metrics = {"cost": [1, 2], "energy": [5, 5], "placed": [9, 8]}
     assert (
         trade_off(metrics, metric="energy")
-        == "Side effect: against old, new leaves 1 more pod unplaced and adds 1 to the cost."
+        == "Side effect: new leaves 1 more pod unplaced and adds 1 to the cost, compared with old."
     )
     assert trade_off(metrics, metric=["cost", "energy"]) == ""
 
@@ -115,10 +116,12 @@ def test_tie_favors_a_variant_only_if_no_metric_has_a_winner():
 def test_both_ends_are_favored_without_a_direction():
     metrics = {"mine": [1, 2], "placed": [8, 9], "evictions": [0, 3]}
     assert trade_off(metrics, metric="mine") == (
-        "Side effect: against old, new evicts 3 more running pods; against new, old leaves 1 more pod unplaced."
+        "Side effect: new evicts 3 more running pods, compared with old; "
+        "old leaves 1 more pod unplaced, compared with new."
     )
     assert (
-        trade_off(metrics, metric="mine", better="lower") == "Trade-off: against new, old leaves 1 more pod unplaced."
+        trade_off(metrics, metric="mine", better="lower")
+        == "Trade-off: old leaves 1 more pod unplaced, compared with new."
     )
 
 
@@ -210,7 +213,7 @@ def test_custom_metrics_keep_the_names_of_added_metrics():
 def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
     cluster = k8slab.Cluster.from_frame({"node": ["huge", "s"], "cpu": [184, 4], "memory": "64Gi", "count": [1, 4]})
     result = k8slab.compare(cluster, pods(8, cpu=1), ["best-fit", "first-fit"], 1, **QUIET)
-    assert result.table().iloc[:, :3].to_numpy().tolist() == [["first-fit", "1", "92"], ["best-fit", "2", "4"]]
+    assert result.table().iloc[:, [0, 1, 4]].to_numpy().tolist() == [["first-fit", "1", "92"], ["best-fit", "2", "4"]]
     assert "first-fit occupies 88 percentage points more of the cluster's capacity" in result.text
 
 
@@ -246,7 +249,7 @@ def test_load_without_requests_is_named_beside_the_overload():
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
     result = backtest_of(cost=[5, 1], pending_p95=0, pods_never_placed=0, running_mean=[10, 0.2])
     for shown in (result, result.focus("cost")):
-        assert "against good, bad runs 9.8 fewer pods on average." in shown.text
+        assert "bad runs 9.8 fewer pods on average, compared with good." in shown.text
     assert result.pareto() == ["good", "bad"]
 
 
@@ -258,7 +261,7 @@ def mixed_pods(cpu, count):
 def test_policy_that_places_only_small_pods_is_named_with_its_allocation():
     workload = mixed_pods([8, 1], [2, 6])
     result = k8slab.compare(nodes(2), workload, ["best-fit", bad.REFUSING], 1, order="given", metric="placed", **QUIET)
-    assert "against best-fit, bad allocates 62 percentage points less" in result.text  # 6 of 16 cores, against all
+    assert "bad allocates 62 percentage points less" in result.text  # 6 of 16 cores, against all
     assert "CPU allocated (%)" in result.table()
 
 

@@ -221,5 +221,5 @@ def test_a_load_is_no_favored_variant(parameter, is_choice):
         return k8slab.schedule(k8slab.Cluster.synthetic(10), k8slab.Workload.synthetic(size[parameter], seed=seed))
 
     text = k8slab.sweep(place, {parameter: [50, 100, 200]}, seeds=8, **QUIET).text
-    assert "the CPU allocation rises" in text
-    assert (f"Trade-off: against {parameter}=50, {parameter}=200" in text) == is_choice
+    assert "the share of CPU allocated rises" in text
+    assert (f"Trade-off: {parameter}=200" in text) == is_choice

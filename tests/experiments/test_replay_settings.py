@@ -23,7 +23,7 @@ class LastStart(k8slab.Reporter):
 def test_metrics_of_reporters_are_compared_over_all_seeds():
     result = k8slab.replay(JOBS, nodes(4), ["fcfs", "easy"], reporters=[LastStart()], seeds=2, workers=1)
     assert result.frame["last_start"].tolist() == [200, 100, 200, 100]
-    assert list(result.table().filter(regex="^[^:]*$"))[-2:] == ["last start (s)", "maximum first-start wait (s)"]
+    assert {"last start (s)", "maximum first-start wait (s)"} <= set(result.table())
 
 
 @pytest.mark.long

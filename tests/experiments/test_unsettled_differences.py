@@ -62,9 +62,9 @@ def test_text_and_note_give_the_seeds_that_settle_a_win_with_one_tie(undrawn):
 @pytest.mark.parametrize(
     ("gaps", "expected"),
     [
-        ([9, 0, 0, 0], "Of the 4 other variants, only policy=c differs clearly (+9 %)."),
-        ([9, 5, -1, 0], "It is lower with 1 and higher with 2 of the 4 other variants; policy=c differs most (+9 %)."),
-        ([9, 5, 4, 3], "It is higher with all 4 other variants; policy=c differs most (+9 %)."),
+        ([9, 0, 0, 0], "Of the 4 other variants, it is higher only with policy=c (+9 %)."),
+        ([9, 5, -1, 0], "Of the 4 other variants, it is lower only with policy=e (-1 %)."),
+        ([9, 5, 4, 3], "It is higher with all 4 other variants, most with policy=c (+9 %)."),
     ],
 )
 def test_sentence_counts_the_other_variants(gaps, expected):

@@ -23,8 +23,8 @@ from k8slab.analysis.plotting.plot_titles import titles_of
 from k8slab.analysis.reports.cautions import with_cautions, without_advice
 from k8slab.errors import InputError
 from k8slab.files.output import output_file
+from k8slab.units import counted
 
-_MAX_WARNINGS: Final = 3
 _NOTE_FONT_SHARE: Final = 0.8
 _X_AXIS_INCHES: Final = 0.5
 # The ID of a legend that was moved between its panel and the title.
@@ -110,9 +110,12 @@ def _add_note(figure: Figure, width: float, font_size: float, *, has_subtitle: b
     caveats = {text: is_subtitle for ax in figure.axes for text, is_subtitle in style.caveats(ax).items() if text}
     own = " ".join(text for text, is_subtitle in caveats.items() if is_subtitle and not has_subtitle)
     warnings = [without_advice(text) for text, is_subtitle in caveats.items() if not is_subtitle]
-    note = with_cautions(own, warnings, _MAX_WARNINGS)
     size = _NOTE_FONT_SHARE * font_size
-    lines = textwrap.wrap(note, style.characters(width, size))
+    line = style.characters(width, size)
+    note = with_cautions(own, warnings)
+    if warnings and len(note) > line:  # A part of a warning could mislead.
+        note = f"{own} See the methods for {counted(len(warnings), 'warning')}.".strip()
+    lines = textwrap.wrap(note, line)
     if lines:
         style.show_literally(figure.text(0.01, 0, "\n".join(lines), size=size, va="top", color=style.theme().faint))
     return len(lines) * style.LINE_HEIGHT * size / style.POINTS_PER_INCH

@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -13,6 +13,7 @@ from k8slab.analysis.methods.clauses import AMOUNT_PATTERN, Clause
 from k8slab.analysis.methods.seeded_clauses import FIRST_SEED, SeededClauses
 from k8slab.datasets.kubernetes.report import CODES as DUMP_CODES
 from k8slab.datasets.traces.card import CHANGE_CODES
+from k8slab.units import joined
 lazy from k8slab.analysis.reports.latex import latex_table
 lazy from k8slab.domain.notices import Notice
 
@@ -68,6 +69,7 @@ def kinds_of(messages: Iterable[str]) -> dict[str, str]:
     kinds = {}
     for message in dict.fromkeys(messages):
         pattern = _NAME_OR_AMOUNT.sub(lambda match: match[1] or f"#{match[2] or ''}", message)
+        pattern = re.sub(r"(?<= at )#(?:, #)*(?: ?and #(?:more)?)?", "#", pattern)  # A list of times counts as one.
         counts[pattern] += 1
         kinds[message] = f"{pattern} ({counts[pattern]})"
     return kinds
@@ -80,6 +82,7 @@ class MergedCautions:
         self._by_kind: dict[str, SeededClauses] = {}
         # The first run that has each kind, and its position in that run.
         self._first: dict[str, tuple[int, int]] = {}
+        self._runs: dict[str, list[int]] = {}
         for run, messages in enumerate(by_run):
             self.add(run, messages)
 
@@ -89,14 +92,25 @@ class MergedCautions:
             clauses = [Clause("", "", message)]
             self._by_kind.setdefault(kind, SeededClauses(run, clauses)).add(run, clauses)
             self._first[kind] = min(self._first.get(kind, (run, position)), (run, position))
+            self._runs.setdefault(kind, []).append(run)
 
-    def texts(self) -> list[str]:
-        """Return the warnings in the order of the runs. A number that varies becomes its range if it can."""
-        merged = [self._by_kind[kind].clauses()[0] for kind in sorted(self._first, key=self._first.__getitem__)]
-        return [
-            f"{_as_sentence(one.text)} The numbers differ in other runs." if one.remark == FIRST_SEED else one.text
-            for one in merged
-        ]
+    def texts(self, settings: Mapping[int, Sequence[str]] = frozendict()) -> list[str]:
+        """Return the warnings in the order of the runs. A number that varies becomes its range if it can.
+
+        settings : the words for the variant of each run, with which a warning names the runs that it concerns
+        """
+        texts = []
+        for kind in sorted(self._first, key=self._first.__getitem__):
+            (merged,) = self._by_kind[kind].clauses()
+            runs = self._runs[kind]
+            remarks = ["The numbers differ in other runs."] if merged.remark == FIRST_SEED else []
+            if len(runs) < len(settings):
+                shared = [text for text in settings[min(runs)] if all(text in settings[run] for run in runs)]
+                where = f", {'all ' * (len(runs) > 1)}with {joined(shared)}" if shared else ""
+                varies = "; the numbers are those of the first" if remarks else ""
+                remarks = [f"This concerns {len(runs):,} of {len(settings):,} runs{where}{varies}."]
+            texts.append(" ".join([_as_sentence(merged.text), *remarks]) if remarks else merged.text)
+        return texts
 
 
 def merged_cautions(notices: Iterable[Notice]) -> list[str]:
@@ -108,11 +122,11 @@ def _as_sentence(text: str) -> str:
     return text if text.endswith((".", "?")) else f"{text}."
 
 
-def with_cautions(note: str, cautions: Iterable[str], limit: int = _MAX_CAUTIONS) -> str:
+def with_cautions(note: str, cautions: Iterable[str]) -> str:
     """Return a note or a paragraph, followed by the cautions that it does not give yet."""
     new = [_as_sentence(text) for text in dict.fromkeys(cautions) if text and text not in note]
-    if len(new) > limit:
-        new[limit:] = ["Further warnings are omitted."]
+    if len(new) > _MAX_CAUTIONS:
+        new[_MAX_CAUTIONS:] = ["Further warnings are omitted."]
     if not new:
         return note
     return " ".join(filter(None, [note, "Warnings:" if len(new) > 1 else "Warning:", *new]))

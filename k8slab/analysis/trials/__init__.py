@@ -2,9 +2,10 @@
 
 From trials to a text:
 
-1. A result builds its `Trials`, with one `Metric` record for each column: label, unit, direction and guardrail. With
-   its question, they form a `Study`. Without a stated metric, `effects` finds the outcomes that differ.
-2. A `Pairing` gives each variant its baseline, and a `Contrast` has the means and tests of one metric under it.
+1. A result builds its `Trials`, with one `Metric` record for each column: label, unit, direction and guardrail. Without
+   a stated metric, `effects` finds the outcomes that differ.
+2. A `Pairing` gives each variant its baseline, and a `Contrast` has the means and tests of one metric under it. The
+   contrasts of the question form a `Study`.
 3. `curves` or `findings` writes the sentences of a contrast, and returns the variants that they favor.
 4. `answer` joins them with the result's own notes. `guardrail_sentence` alone decides what the favored gave up.
 """

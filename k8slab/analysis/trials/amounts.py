@@ -10,6 +10,8 @@ from k8slab.domain.metrics.metric import Metric
 from k8slab.units import format_duration
 
 _LEVEL_DIGITS: Final = 3
+# Changes in percent are hard to read outside these limits, so a text gives a factor.
+_PERCENT_RANGE: Final = (-95, 200)
 _DURATION_NS: Final = {"s": SECOND_NS, "ms": SECOND_NS // 1000}
 
 
@@ -80,8 +82,26 @@ def percent_change(record: Metric, gap: float, reference: float) -> float:
     return 100 * gap / reference
 
 
+def is_large(percent: float) -> bool:
+    """Return whether a text gives a change as a factor. A fall to zero has none."""
+    return percent >= _PERCENT_RANGE[1] or -100 < percent <= _PERCENT_RANGE[0]
+
+
+def relative_text(*percents: float, signed: bool = False) -> str:
+    """Return a change, or the range of two changes in the same direction: in percent, or as factors if one is large.
+
+    >>> relative_text(-49, signed=True), relative_text(42_000), relative_text(-99), relative_text(50, 400)
+    ('-49 %', '421-fold', '100-fold', '1.5- to 5-fold')
+    """
+    if any(map(is_large, percents)) and -100 not in percents:
+        factors = [1 + percent / 100 for percent in percents]
+        return "- to ".join(dict.fromkeys(gap_number(max(factor, 1 / factor)) for factor in factors)) + "-fold"
+    texts = (gap_number(percent if signed else abs(percent), signed=signed) for percent in percents)
+    return f"{' to '.join(dict.fromkeys(texts))} %"
+
+
 def change(record: Metric, gap: float, reference: float, *, signed: bool = False) -> str:
-    """Return a difference in percent of the reference, or else in its own unit. Unless `signed`, only its size.
+    """Return a difference relative to the reference, or else in its own unit. Unless `signed`, only its size.
 
     >>> wait, share = Metric("wait", "wait", "s"), Metric("used", "used", "percent")
     >>> change(wait, -119, 242), change(wait, 3, 0, signed=True), change(share, 0.418, 12.7)
@@ -91,4 +111,4 @@ def change(record: Metric, gap: float, reference: float, *, signed: bool = False
     if math.isnan(percent):
         # The subject of the sentence says what is counted.
         return gap_text(record._replace(noun=record.subject), gap if signed else abs(gap), signed=signed)
-    return f"{gap_number(percent if signed else abs(percent), signed=signed)} %"
+    return relative_text(percent, signed=signed)

@@ -5,13 +5,14 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.analysis.outcomes import NEVER_PLACED
 from k8slab.analysis.trials.contrast import Contrast
-from k8slab.analysis.trials.curves import SIGNIFICANCE, condition_sentence, curve_finding
+from k8slab.analysis.trials.curves import FURTHER_SIGNIFICANCE, SIGNIFICANCE, curve_finding
 from k8slab.analysis.trials.findings import HEDGE, UNCLEAR, Finding, named_finding, sentence
 from k8slab.analysis.trials.guardrails import guardrail_sentence
 from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.analysis.trials.pairing import Favored
-from k8slab.analysis.trials.remarks import scheduler_sentences
+from k8slab.analysis.trials.remarks import late_pod_note, scheduler_sentences
 from k8slab.analysis.trials.statistics import behind_best
 from k8slab.analysis.trials.study import Study
 from k8slab.analysis.trials.text import omission_sentences
@@ -21,8 +22,6 @@ from k8slab.units import counted, joined, shortened
 # Each finding with the contrast that it describes.
 Findings = list[tuple[Contrast, Finding]]
 
-# If the tests against the baseline find nothing, each further test gives noise another chance, so it must be stricter.
-_FURTHER_SIGNIFICANCE: Final = 0.01
 _MAX_NAMED: Final = 4
 
 
@@ -33,26 +32,29 @@ def answer_text(
     notes: Iterable[str],
     *,
     lacks_effects: bool = False,
-    favored: Iterable[Favored] = (),
+    conclusion: Finding | None = None,
 ) -> str:
     """Return the lines that answer the question of a study.
 
     scope         : the words on the inputs, such as "for 300 jobs"
     notes         : the result's own cautions
     lacks_effects : whether the study looked for outcomes that differ, and found none
-    favored       : the variants that the result favors apart from this text
+    conclusion    : the result's own lines about the first metric of the study
     """
-    main = findings[0][0] if findings else study.contrast()
+    main = findings[0][0] if findings else study.contrasts[0]
     asked = list(dict.fromkeys(contrast.metric for contrast, _ in findings))
-    lines = [" ".join(filter(None, finding.sentences)) for _, finding in findings]
+    said = [*findings, (study.contrasts[0], conclusion)] if conclusion else findings
+    lines = [" ".join(filter(None, finding.sentences)) for _, finding in said]
     if lacks_effects and main.others:
         lines.append(f"No {'other ' if lines else ''}outcome differs by an amount that matters.")
     if study.question and not main.others:
         lines.append("There is no other variant to compare.")
-    losses = guardrail_sentence([*_favored(findings), *favored], asked)
+    late_pod = late_pod_note(study, asked)
+    covered = [name for _, finding in said for name in finding.covers] + ([NEVER_PLACED] if late_pod else [])
+    losses = guardrail_sentence(_favored(said), asked or [main.metric], covered)
 
-    names_baseline = not findings or any(finding.omits_baseline for _, finding in findings)
-    first = _opening(main, asked, main.short_baseline if names_baseline and main.others else "", scope)
+    against = next((contrast for contrast, finding in said if finding.omits_baseline), None if said else main)
+    first = _opening(main, asked, against.short_baseline if against and main.others else "", scope)
     has_untested = any(finding.is_untested for _, finding in findings) or bool(losses and main.lacks_pairs)
     if has_untested and not any(finding.is_firm for _, finding in findings):
         first += " (any difference may be chance)"  # This hedge stands for those of all claims.
@@ -61,6 +63,7 @@ def answer_text(
         *_evidence_notes(findings),
         impossible_text(main.trials, main.describe),
         scheduler_sentences(study, asked),
+        late_pod,
     ]
     return joined_lines([f"{first}:", *lines, losses], [*shared, *notes])
 
@@ -76,18 +79,11 @@ def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequen
         if not contrast.others:
             findings.append((contrast, _levels(contrast)))
             continue
-        significance = SIGNIFICANCE if contrast.has_difference or contrast.lacks_pairs else _FURTHER_SIGNIFICANCE
+        significance = SIGNIFICANCE if contrast.has_difference or contrast.lacks_pairs else FURTHER_SIGNIFICANCE
         finding = curve_finding(contrast, significance, follows_curve=follows_curve)
         follows_curve = finding is not None
         if finding is None:
-            finding = named_finding(contrast, significance / len(contrast.groups()), ranking)
-            finding = finding._replace(omits_baseline=True)
-            # The condition matters most if the variants do not differ, or if the user has singled out no parameter.
-            if len(finding.sentences) == 1 and (not contrast.has_difference or study.question.baseline is None):
-                trend = condition_sentence(contrast, _FURTHER_SIGNIFICANCE)
-                finding = finding._replace(
-                    sentences=[*finding.sentences, trend], is_firm=finding.is_firm or bool(trend)
-                )
+            finding = named_finding(contrast, significance / len(contrast.groups()), ranking, is_first=not findings)
             if not findings and not finding.is_tie:
                 finding = finding._replace(notes=[*finding.notes, _ties_with_best(contrast, ranking)])
         findings.append((contrast, finding))
@@ -97,7 +93,8 @@ def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequen
 def _with_workload_nodes(study: Study, findings: Findings) -> Findings:
     """Add the workload nodes to a question about the nodes used, which a DaemonSet makes the same for all variants."""
     asked = {contrast.metric: contrast for contrast, _ in findings}
-    built_in = set(study.trials.metrics).difference(study.trials.user_metrics)
+    trials = study.contrasts[0].trials
+    built_in = set(trials.metrics).difference(trials.user_metrics)
     if "nodes_used" not in asked or "workload_nodes" in asked or not built_in >= {"nodes_used", "workload_nodes"}:
         return findings
     contrast = Contrast(asked["nodes_used"].pairing, "workload_nodes")
@@ -152,7 +149,9 @@ def _evidence_notes(findings: Findings) -> list[str]:
     notes = [note for _, finding in findings for note in finding.notes]
     for one in contrasts:
         subject = one.record.subject if len(set(metrics)) > 1 else ""
-        notes += omission_sentences(one.trials, one.metric, one.describe, subject)
+        # Two contrasts of a grid describe the same runs in other words.
+        describe = (contrasts[0] if one.trials is contrasts[0].trials else one).describe
+        notes += omission_sentences(one.trials, one.metric, describe, subject)
     return notes + ([seeds_sentence(one, *metrics) for one in untested] or [unsettled_note(*contrasts)])
 
 
@@ -177,8 +176,11 @@ def _opening(main: Contrast, metrics: Sequence[str], baseline: str, scope: str) 
 
 
 def joined_lines(lines: Iterable[str], notes: Iterable[str]) -> str:
-    """Put each part of an answer on its own line, without empty ones and repeated notes."""
-    return "\n".join(filter(None, [*lines, *(f"Note: {note}" for note in dict.fromkeys(notes) if note)]))
+    """Put each part of an answer on its own line, without empty ones and the notes that another line contains."""
+    shown = list(filter(None, lines))
+    distinct = list(dict.fromkeys(notes))
+    new = [note for note in distinct if sum(note in line for line in [*shown, *distinct]) == 1]
+    return "\n".join([*shown, *(f"Note: {note}" for note in new if note)])
 
 
 def _levels(contrast: Contrast) -> Finding:

@@ -5,11 +5,12 @@ inner value differs significantly from both ends, and both parts obey the same r
 few for any test, two values differ unless the interval of their difference contains 0, and the claim is hedged.
 """
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.trials.amounts import change, gap_number
+from k8slab.analysis.trials.amounts import change
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import HEDGE, Finding, scope_text, sentence
 from k8slab.analysis.trials.labels import label_text
@@ -18,11 +19,11 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.metrics.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
+# If the tests against the baseline find nothing, each further test gives noise another chance, so it must be stricter.
+FURTHER_SIGNIFICANCE: Final = 0.01
 _MIN_POINTS: Final = 3
 # A level is near an end of a curve if it is within this share of the whole change.
 _NEAR_END: Final = 0.2
-# A larger rise is hard to read in percent.
-_MAX_FACTOR: Final = 10
 
 
 class _Shape(NamedTuple):
@@ -36,14 +37,30 @@ class _Shape(NamedTuple):
     verbs: tuple[str, ...]
 
 
-def curve_finding(contrast: Contrast, significance: float, *, follows_curve: bool = False) -> Finding | None:
-    """Describe the curve over the compared parameter. Return None if it is not numeric, or the tests support no curve.
+class Trend(NamedTuple):
+    """The course of a metric over a numeric parameter.
 
-    significance  : the p-value that the tests must reach
-    follows_curve : whether the line before has given the range of the parameter
+    curves      : int64[conditions, points]  the variants, in the order of the parameter
+    shapes      : the shape of each curve, or None if the tests support none
+    found       : the shapes that exist, the largest change first
+    is_untested : whether the seeds are too few for a test, so that the intervals have decided
     """
-    pairing = contrast.pairing
-    curves = _ordered(contrast, pairing.compared, pairing.by_condition().T)
+
+    contrast: Contrast
+    curves: Ints
+    shapes: list[_Shape | None]
+    found: list[_Shape]
+    is_untested: bool
+
+    @property
+    def is_uniform(self) -> bool:
+        """Whether the metric rises in all conditions, or falls in all."""
+        return _agree(self.shapes) and len(self.found[0].verbs) == 1
+
+
+def find_trend(contrast: Contrast, significance: float, min_points: int = _MIN_POINTS) -> Trend | None:
+    """Return the trend over the compared parameter, or None if it is not numeric, or no test reaches `significance`."""
+    curves = _ordered(contrast.pairing, min_points)
     if curves is None:
         return None
     if curves[0, -1] == contrast.baselines[curves[0, -1]]:
@@ -56,11 +73,44 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
     if is_untested:
         shapes = [_shape(contrast, curve, None) for curve in curves]
     found = sorted(filter(None, shapes), key=lambda shape: _rank(contrast, shape))
-    if not found:
+    return Trend(contrast, curves, shapes, found, is_untested) if found else None
+
+
+def trends_finding(trends: Sequence[Trend], last_metric: str) -> Finding:
+    """Put the trends over conditions into one sentence, after one on `last_metric`. Each parameter has numbers once."""
+    clauses: dict[str, list[str]] = {}
+    for trend in trends:
+        contrast, lead = trend.contrast, trend.found[0]
+        said = clauses.setdefault(_range_text(contrast, trend.curves[0]), [])
+        where = f" with {contrast.conditions[lead.points[0]]}"
+        if trend.is_uniform:
+            course = lead.verbs[0] + ("" if said else f" ({_from_to(contrast, lead)}{where})")
+        else:
+            course = (" and then ".join(lead.verbs) if said else _course(contrast, lead)) + where
+        subject = "it" if trend is trends[0] and contrast.metric == last_metric else contrast.record.subject
+        said.append(f"{subject} {course}{HEDGE * trend.is_untested}")
+    text = "; as ".join(f"{opening}, {_listed(said)}" for opening, said in clauses.items())
+    is_untested = all(trend.is_untested for trend in trends)
+    return Finding([f"As {text}."], [], is_untested=is_untested, is_firm=not is_untested)
+
+
+def _listed(clauses: Sequence[str]) -> str:
+    return ", ".join([*clauses[:-1], f"and {clauses[-1]}"]) if len(clauses) > 1 else clauses[0]
+
+
+def curve_finding(contrast: Contrast, significance: float, *, follows_curve: bool = False) -> Finding | None:
+    """Describe the curve over the compared parameter. Return None if it is not numeric, or the tests support no curve.
+
+    significance  : the p-value that the tests must reach
+    follows_curve : whether the line before has given the range of the parameter
+    """
+    trend = find_trend(contrast, significance)
+    if trend is None:
         return None
+    _, curves, shapes, found, is_untested = trend
     hedge = HEDGE if is_untested else ""
     lead = found[0]
-    claim = f"Over the same range, {contrast.record.subject}" if follows_curve else _opening(contrast, curves[0])
+    opening = "Over the same range" if follows_curve else f"As {_range_text(contrast, curves[0])}"
     where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
     course = _course(contrast, lead)
     alike = sum(shape.verbs == lead.verbs for shape in found)
@@ -74,7 +124,7 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
         scope = scope if all(shapes) or is_untested else f"significantly {scope}"
         course = course.replace(" from ", f" {scope};{where}, from ", 1)
         where = ""
-    sentences = [sentence(f"{claim} {course}{where}{hedge}")]
+    sentences = [sentence(f"{opening}, {contrast.record.subject} {course}{where}{hedge}")]
     if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
         sentences.append(f"At {contrast.conditions[other.points[0]]}, it {_course(contrast, other)}{hedge}.")
     elif where and len(lead.verbs) > 1:
@@ -104,43 +154,26 @@ def _rank(contrast: Contrast, shape: _Shape) -> tuple[bool, float]:
     return bool(contrast.trials.omissions(contrast.metric).spurious[points].any()), -np.ptp(contrast.means[points])
 
 
-def condition_sentence(contrast: Contrast, significance: float) -> str:
-    """Say how all variants change with a numeric condition; empty unless they all rise, or all fall."""
-    pairing = contrast.pairing
-    curves = _ordered(contrast, pairing.given, pairing.by_condition())
-    if curves is None:
-        return ""
-    shapes = [_shape(contrast, curve, significance) for curve in curves]
-    if not _agree(shapes) or shapes[0] is None or len(shapes[0].verbs) > 1:
-        return ""
-    ends = contrast.baselines[curves[0, [0, -1]]].tolist()
-    start, end = contrast.shared_means(ends)
-    return sentence(
-        f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {pairing.given[0]} grows, from "
-        f"{contrast.number(start)} to {contrast.level(end)} with {contrast.short_baseline}{contrast.shared_scope(ends)}"
-    )
-
-
 def trend_method(contrast: Contrast) -> str:
     """Say which test a trend must pass. The table's corrected test applies if it compares the ends, and can succeed."""
-    curves = _ordered(contrast, contrast.pairing.compared, contrast.pairing.by_condition().T)
+    curves = _ordered(contrast.pairing)
     ends_at_baseline = curves is not None and contrast.baselines[curves[0, 0]] in curves[0, [0, -1]]
     test = "by this rule" if ends_at_baseline and not contrast.lacks_pairs else "in a sign-flip test of their own"
     return f"A curve counts as rising or falling if its ends differ {test}, and no part of it significantly reverses."
 
 
-def has_scale(pairing: Pairing, parameter: str) -> bool:
+def has_scale(pairing: Pairing, parameter: str, min_points: int = _MIN_POINTS) -> bool:
     """Return whether a parameter has enough numeric values for a curve."""
     scale = pairing.scale(parameter)
-    return scale is not None and len(set(scale.tolist())) >= _MIN_POINTS
+    return scale is not None and len(set(scale.tolist())) >= min_points
 
 
-def _ordered(contrast: Contrast, parameters: tuple[str, ...], curves: Ints) -> Ints | None:
-    """Sort the variants in each row by the only parameter. Return None unless it has enough numeric values."""
-    if len(parameters) != 1 or not has_scale(contrast.pairing, parameters[0]):
+def _ordered(pairing: Pairing, min_points: int = _MIN_POINTS) -> Ints | None:
+    """Sort the variants of each condition by the compared parameter. Return None unless it alone has a scale."""
+    if len(pairing.compared) != 1 or not has_scale(pairing, pairing.compared[0], min_points):
         return None
-    scale = np.asarray(contrast.pairing.scale(parameters[0]))
-    return curves[:, np.argsort(scale[curves[0]], kind="stable")]
+    curves = pairing.by_condition().T
+    return curves[:, np.argsort(np.asarray(pairing.scale(pairing.compared[0]))[curves[0]], kind="stable")]
 
 
 def _least_p_value(contrast: Contrast) -> float:
@@ -160,7 +193,7 @@ def _shape(contrast: Contrast, curve: Ints, significance: float | None) -> _Shap
     means = contrast.shared_means(curve.tolist())
     last = len(curve) - 1
     # A turning point or a reversal is the most extreme of several.
-    corrected = significance and min(significance, max(significance / (last - 1), _least_p_value(contrast)))
+    corrected = significance and min(significance, max(significance / max(last - 1, 1), _least_p_value(contrast)))
 
     def differ(start: int, end: int, limit: float | None) -> bool:
         test = trials.test_groups(contrast.metric, curve[[end]], curve[[start]])
@@ -194,19 +227,19 @@ def _is_unclear_in_table(contrast: Contrast, first: int, second: int) -> bool:
 
 def _course(contrast: Contrast, shape: _Shape) -> str:
     """Return the words after the subject."""
-    record = contrast.record
     start, end, *after = contrast.shared_means(shape.points)
-    limits = [contrast.at_least(point) for point in shape.points]
-    course = f"{shape.verbs[0]} from {limits[0]}{contrast.number(start)} to {limits[1]}{contrast.level(end)}"
-    signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
-    if 0 < _MAX_FACTOR * start <= end and not record.is_share:
-        signed = f" ({gap_number(end / start)}-fold)"
-    turn = ""
+    course = f"{shape.verbs[0]} {_from_to(contrast, shape)}"
+    course += f" ({change(contrast.record, end - start, start, signed=True)})" if start else ""
     if after:
-        turn = (
-            f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {limits[2]}{contrast.level(after[0])}"
-        )
-    return course + signed + turn + contrast.shared_scope(shape.points)
+        last = contrast.at_least(shape.points[2]) + contrast.level(after[0])
+        course += f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {last}"
+    return course + contrast.shared_scope(shape.points)
+
+
+def _from_to(contrast: Contrast, shape: _Shape) -> str:
+    start, end, *_ = contrast.shared_means(shape.points)
+    limits = [contrast.at_least(point) for point in shape.points]
+    return f"from {limits[0]}{contrast.number(start)} to {limits[1]}{contrast.level(end)}"
 
 
 def _best(contrast: Contrast, shape: _Shape) -> list[int]:
@@ -216,9 +249,9 @@ def _best(contrast: Contrast, shape: _Shape) -> list[int]:
     return [shape.points[as_cost(contrast.means[list(shape.points)], contrast.record.direction).argmin()]]
 
 
-def _opening(contrast: Contrast, curve: Ints) -> str:
+def _range_text(contrast: Contrast, curve: Ints) -> str:
     first, last = (_value(contrast, end) for end in curve[[0, -1]])
-    return f"As {contrast.pairing.compared[0]} goes from {first} to {last}, {contrast.record.subject}"
+    return f"{contrast.pairing.compared[0]} goes from {first} to {last}"
 
 
 def _value(contrast: Contrast, variant: int) -> str:

@@ -1,12 +1,14 @@
-"""What the variants of an experiment paid for their capacity, and the parameters that set capacity or load."""
+"""What the variants of an experiment paid, and the parameters that set the capacity, the load or the algorithm."""
 
 import math
 import re
+from collections.abc import Mapping, Sequence
 from numbers import Real
 from typing import Final
 
 import numpy as np
 
+from k8slab.analysis.trials.labels import Label
 from k8slab.domain.metrics.directions import HIGHER
 from k8slab.domain.metrics.run_metrics import PRICES
 lazy from k8slab.analysis.trials.trials import Trials
@@ -18,6 +20,22 @@ _CAPACITY: Final = re.compile(
 )
 # The name of a parameter that sets the amount of work.
 _LOAD: Final = re.compile(r"(n_|num_)?(pods|jobs)|load(_factor)?|demand|arrival_rate", re.IGNORECASE)
+# The name of a parameter that chooses the input.
+_INPUT: Final = re.compile(r"(.*[_. ])?(trace|workload|cluster|scenario|dataset|input)s?", re.IGNORECASE)
+
+
+def algorithm_parameters(grid: Mapping[str, Sequence[Label]]) -> list[str]:
+    """Return the varied parameters of a grid that choose an algorithm. The others are its conditions.
+
+    Loads and inputs are conditions, and so are amounts beside a parameter with named values.
+
+    >>> algorithm_parameters({"trace": ["a", "b"], "delay": ["1s", "2s"], "protocol": ["Raft", "mine"]})
+    ['protocol']
+    """
+    varied = [name for name, labels in grid.items() if len(labels) > 1]
+    designs = [name for name in varied if not (_LOAD.fullmatch(name) or _INPUT.fullmatch(name))]
+    named = [name for name in designs if not all(re.match(r"-?[\d.]|inf$|None$", str(label)) for label in grid[name])]
+    return named or designs or varied
 
 
 def price_column(trials: Trials) -> str:

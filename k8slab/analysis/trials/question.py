@@ -9,7 +9,7 @@ from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.units import joined
-lazy from k8slab.analysis.trials.study import Study
+lazy from k8slab.analysis.trials.trials import Trials
 
 MetricNames = str | Iterable[str] | None
 Better = str | Mapping[str, str] | None
@@ -51,7 +51,7 @@ class Question:
 
     def ask[Result: Answering](self, result: Result) -> Result:
         """Return the result with this question. An error keeps the finished runs as its `partial`."""
-        if not self or not study_of(result).trials.metrics:  # If every run failed, the default answer gives the error.
+        if not self or not result.trials.metrics:  # If every run failed, the default answer gives the error.
             return result
         try:
             return result.focus(self.metrics or None, self.baseline, self.better)
@@ -78,18 +78,13 @@ class Answering(Protocol):
     __k8slab_question__: Question
 
     @property
-    def _study(self) -> Study: ...
+    def trials(self) -> Trials: ...
     def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self: ...
 
 
 def question_of(result: Answering) -> Question:
     """Return the question of a result."""
     return result.__k8slab_question__
-
-
-def study_of(result: Answering) -> Study:
-    """Return the data of a result that writers read."""
-    return result._study
 
 
 def _metric_names(metric: MetricNames) -> tuple[str, ...]:

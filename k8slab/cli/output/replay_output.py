@@ -12,8 +12,8 @@ from k8slab.cli.simulate import parse_time
 lazy from k8slab.analysis.jobs.shown_waits import completion_metric, with_total_wait
 lazy from k8slab.analysis.kueue.reporter import queue_tables
 lazy from k8slab.analysis.trials.guardrails import with_guardrails
-lazy from k8slab.analysis.trials.question import question_of, study_of
-lazy from k8slab.analysis.trials.table import means_table
+lazy from k8slab.analysis.trials.question import question_of
+lazy from k8slab.analysis.trials.table import question_table
 lazy from k8slab.experiments.explain.remedies.result import Remedies
 lazy from k8slab.experiments.jobs.comparison import QueueComparison
 lazy from k8slab.experiments.jobs.report import metric_table
@@ -77,12 +77,12 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
     if is_resampled:
         print()
         shown = dict.fromkeys([completion_metric(comparison.trials), *_INTERVAL_METRICS])
-        print_table(means_table(study_of(comparison), with_total_wait(shown, comparison.frame)))
+        print_table(comparison._printed_table(with_total_wait(shown, comparison.frame)))
         legend = "95 % confidence intervals are in parentheses, and (*) marks unreliable ones."
         Console().print(plain(f"{legend} The report has paired differences."))
     if question_of(comparison):
         print()
-        print_table(means_table(study_of(comparison), comparison.leading_metrics, comparison.leading_metrics))
+        print_table(question_table(comparison._study(), []))
 
 
 def print_replay_answer(comparison: QueueComparison, explanations: Sequence[str], remedies: Remedies | None) -> None:

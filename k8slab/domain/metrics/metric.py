@@ -156,6 +156,8 @@ class Metric(NamedTuple):
         if self.is_users:
             return self.name
         label = self.label.partition(" (")[0]
+        if label.partition(" ")[0].endswith("'s"):
+            return label
         return "the " + (self.noun or (f"number of {self.things}" if self.is_count else label))
 
     @property

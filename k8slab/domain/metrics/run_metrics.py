@@ -402,7 +402,7 @@ _USAGE: Final = (
         "CPU demand throttled",
         "percent",
         "The share of the CPU demand that pods did not get",
-        noun="throttled share of the CPU demand",
+        noun="share of CPU demand throttled",
         guardrail=Guardrail("throttled load", f"throttles {POINTS} more of the CPU demand"),
     ),
     Metric(
@@ -487,7 +487,6 @@ _JOBS: Final = (
         "index",
         "1 if all tenants have the same mean bounded slowdown. NaN if one has none.",
         direction=HIGHER,
-        noun="value of Jain's index of tenant slowdowns",
     ),
     Metric(
         "jain_share",
@@ -495,7 +494,6 @@ _JOBS: Final = (
         "index",
         "1 if all tenants have the same mean weighted dominant share. If all jobs complete, it reflects only demand.",
         direction=HIGHER,
-        noun="value of Jain's index of tenant shares",
     ),
     Metric(
         "finish_time_fairness_mean",

@@ -40,19 +40,19 @@ _PLACEMENTS: Final = (
         "<resource> allocated",
         "percent",
         direction=HIGHER,
-        noun="<resource> allocation",
+        noun="share of <resource> allocated",
     ),
     Metric(
         "dominant_allocated_percent",
         "dominant resource allocated",
         "percent",
         direction=HIGHER,
-        noun="allocation of the dominant resource",
+        noun="share of the dominant resource allocated",
     ),
     Metric("nodes_used", "nodes used", "count"),
     Metric("workload_nodes", "workload nodes", "count"),
     Metric("idle_node_capacity_percent", "capacity on idle nodes", "percent", direction=HIGHER),
-    Metric("stranded_<resource>_percent", "<resource> stranded", "percent", noun="stranded <resource>"),
+    Metric("stranded_<resource>_percent", "<resource> stranded", "percent", noun="share of <resource> stranded"),
     Metric("imbalance_percent", "imbalance", "percentage points"),
     Metric(EVICTED, "running pods evicted", "count", guardrail=EVICTION),
     Metric(
@@ -118,7 +118,7 @@ _LABS: Final = (
         outages=Outages(("write", "writes"), "writes_unfinished", "write_latency_p99_ms"),
     ),
     Metric("messages", "messages", "count"),
-    Metric("violations", "violations", "count", noun="number of safety violations"),
+    Metric("violations", "safety violations", "count"),
     Metric(
         "writes_unfinished",
         "unfinished writes",
@@ -129,35 +129,23 @@ _LABS: Final = (
         "outages_unfinished",
         "unfinished outages",
         "count",
-        noun="number of outages without a leader that lasted until the end of the run",
         guardrail=Guardrail("leadership", "leaves {amount} more outage{s} without a leader unfinished"),
     ),
 )
 
-# A backtest also has the metrics of runs. Its released tables give some of them other headings.
+# A backtest also has the metrics of runs.
 _BACKTESTS: Final = (
     Metric("slo_missed", "SLO violations", "pods", title="SLO violations (pods)"),
     Metric(
         "slo_missed_percent",
         "SLO violations",
         "percent",
-        noun="share of pods that miss the SLO",
+        noun="rate of SLO violations",
         title="SLO violations (% of pods)",
     ),
     DEFINITIONS["pods_evicted"]._replace(name="evictions", label="evictions", title="evictions (pods)"),
     DEFINITIONS["replica_hours"]._replace(guardrail=None),  # `FEWER_RUNNING` takes its place.
     Metric("cpu_requested_percent", "mean CPU requested", "percent", noun="share of CPU requested"),
-    *(
-        DEFINITIONS[name]._replace(title=title)
-        for name, title in {
-            "node_hours": "node usage (node-hours)",
-            "nodes_launched": "nodes launched (count)",
-            "nodes_removed": "nodes removed (count)",
-            "pods_never_placed": "pods never scheduled (count)",
-            "overload_percent": "overload (% of CPU demand)",
-            "overload_after_start_percent": "overload after the first start (% of CPU demand)",
-        }.items()
-    ),
 )
 
 _SUITES_OF_LOADS: Final = (

@@ -21,7 +21,7 @@ from k8slab.analysis.runtime.input_summary import InputRow, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
-from k8slab.analysis.trials.question import question_of, study_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.trials import stacked
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
@@ -87,9 +87,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     distributions = _distributions(comparison) if len(jobs) else []
     # The means of a single seed have no intervals, so the distribution of JCT says more.
-    shows_distribution = (
-        distributions and seeds == 1 and study_of(comparison).metrics[0] == completion_metric(comparison.trials)
-    )
+    shows_distribution = distributions and seeds == 1 and comparison._metrics[0] == completion_metric(comparison.trials)
     lead = distributions.pop(0) if shows_distribution else None
     details = [section("All metrics", table=metric_table(comparison, comparison.trials.metrics))]
     if len(jobs):

@@ -11,7 +11,6 @@ from k8slab._user_code.run_code import has_same_code, is_state
 from k8slab._user_code.user_values import is_users
 from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.runtime.metric_text import format_metric
-from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.datasets.cluster import Cluster, without_overcommit
 from k8slab.domain.cluster.overcommit import RATIO_NAMES, highest_ratios, ratio_columns
@@ -29,7 +28,7 @@ lazy from k8slab.experiments.runtime.simulation import Simulation
 Redact = Callable[[Any], Any]
 
 _MAX_NAME_WIDTH: Final = 60
-_MAX_LABEL_WIDTH: Final = 40
+_MAX_LABEL_WIDTH: Final = 50
 UNNAMED: Final = ("the original", "the alternative")
 _VERDICTS: Final = {"not distinguishable": "not significant"}
 
@@ -77,7 +76,9 @@ def _differing(path: str, first: Any, second: Any, redact: Redact = redacted) ->
     is_alike = type(first) is type(second) and _text(first) == _text(second)
     if is_alike and path not in ("policy", "queue") and (names := _setting_names(first)):
         for name in names:
-            if not is_state(first, name):
+            # An autoscaler's `target` is short for its metrics, which the user has not written.
+            is_derived = name == "metrics" and all(getattr(side, "target", None) for side in (first, second))
+            if not is_state(first, name) and not is_derived:
                 inner = redact if is_shown_attribute(first, name) else redacted_value
                 yield from _differing(f"{path}.{name}", getattr(first, name), getattr(second, name, None), inner)
     elif path.endswith("_ns") and repr(first) != repr(second):
@@ -160,28 +161,16 @@ def side_labels(changes: dict[str, tuple[str, str]]) -> tuple[str, str]:
     if len(changes) != 1:
         return UNNAMED
     ((path, values),) = changes.items()
-    first, second = (value if path in ("policy", "queue") else f"{_setting_words(path)} {value}" for value in values)
+    first, second = (value if path in ("policy", "queue") else f"{path.rpartition('.')[2]}={value}" for value in values)
     is_plain = "modified" not in values and not re.search(r"[{(]", first + second)
     return (first, second) if is_plain and max(len(first), len(second)) <= _MAX_LABEL_WIDTH else UNNAMED
 
 
 def changes_in_words(changes: dict[str, tuple[str, str]]) -> str:
-    """List the settings that differ for a sentence, without their paths and the syntax of Python."""
-    words = {path: _setting_words(path) for path in changes}
-    if len(set(words.values())) < len(words):
-        words = {path: re.sub(r"[._]", " ", path) for path in changes}
-    text = changes_text({f"the {words[path]}": values for path, values in changes.items()})
+    """List the settings that differ for a sentence, each by its argument, or by its path if two share that name."""
+    by_argument = {path.rpartition(".")[2]: values for path, values in changes.items()}
+    text = changes_text(by_argument if len(by_argument) == len(changes) else changes)
     return re.sub(r"\{[^}]*\}", lambda found: found[0].translate(str.maketrans("{}", "()", "'")), text)
-
-
-def _setting_words(path: str) -> str:
-    """Return the last part of a path in words. A single word keeps the part before it.
-
-    >>> _setting_words("autoscalers.node_pools.consolidation_policy"), _setting_words("store.members")
-    ('consolidation policy', 'store members')
-    """
-    parts = path.split(".")
-    return " ".join(parts[-1:] if "_" in parts[-1] else parts[-2:]).replace("_", " ")
 
 
 def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
@@ -225,7 +214,7 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
         "confidence interval if the seeds differ."
     )
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
-    sections += differences_sections(result, study_of(result).metrics)
+    sections += differences_sections(result, result._metrics)
     if difference is not None:
         sections.append(section("First difference", " ".join([difference.answer, *difference.details])))
     same = [name for name in result.main_metrics if name not in changed]

@@ -7,7 +7,6 @@ from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.plotting.overlays import shares_axes
-from k8slab.analysis.trials.question import study_of
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted
 lazy from k8slab.experiments.suites.result import SuiteComparison
@@ -63,7 +62,7 @@ class SuitePlots(TrialPlots):
 
     def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
         """Draw the default plot, or after `focus`, and without a label or color, the figure of the question."""
-        if label is None and color is None and study_of(self._result).compares_variants:
+        if label is None and color is None and self._result._study().compares_variants:
             return TrialPlots.__call__(self, ax=ax)
         return cast(Axes, getattr(self, self._default_plot)(ax, label=label, color=color))
 

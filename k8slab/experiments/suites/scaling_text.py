@@ -5,6 +5,7 @@ from typing import Final
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.reports.latex import TextTable
+from k8slab.analysis.trials.findings import sentence
 from k8slab.experiments.suites import text
 from k8slab.units import joined
 lazy from k8slab.experiments.suites.scaling_result import SuiteBacktest
@@ -13,8 +14,8 @@ DEFAULT_HPA: Final = "default HPA"
 TUNED_HPA: Final = "tuned HPA"
 
 
-def answer(result: SuiteBacktest) -> str:
-    """Give the subject's score against the baselines and the best other autoscaler, and what limits the result."""
+def sentences(result: SuiteBacktest) -> list[str]:
+    """Give the subject's score against the baselines and the best other autoscaler."""
     rows = {row.policy: row for row in result.summary().itertuples()}
     own = rows.pop(result.subject)
     best_other = next(iter(rows))
@@ -22,11 +23,12 @@ def answer(result: SuiteBacktest) -> str:
     rivals = [f"{text.with_interval(row.iqm, row)} for {_label(result, name)}" for name, row in shown.items()]
     first = result.ranked()[0]
     doubt = "" if result._normalized_leader == first else text.unclear_winner(result, first, result._normalized_leader)
-    return paragraph(
+    return [
         doubt,
         f'The worst input of {first} is "{rows[first].worst_input}".' if doubt and first != result.subject else "",
-        f"On {text.suite_text(result)} ({text.inputs_text(result)}), {_label(result, result.subject)} scores "
-        f"{text.with_interval(own.iqm, own)}, against {joined(rivals)}.",
+        sentence(
+            f"{_label(result, result.subject)} scores {text.with_interval(own.iqm, own)}, against {joined(rivals)}"
+        ),
         "Lower is better, and perfect foresight scores 1.",
         f"By geometric mean, which includes the hardest loads, it scores {text.number(own.geomean)} against "
         f"{joined([text.number(row.geomean) for row in shown.values()])}. {text.worst_sentence(result)}"
@@ -35,10 +37,7 @@ def answer(result: SuiteBacktest) -> str:
         f"On average, it uses {own.replica_hours_ratio:.2f} times the bound's replica-hours and leaves "
         f"{own.unserved_percent:.2f} % of the load unserved.",
         f"It wins {own.wins}, ties {own.ties} and loses {own.losses} against the best other autoscaler on each input.",
-        text.trade_off(result),
-        *(notice.message for notice in result._cautions if notice.message != doubt),
-        result.manifest()["scaling"]["agreement"],
-    )
+    ]
 
 
 def _label(result: SuiteBacktest, name: str) -> str:
@@ -57,7 +56,6 @@ def summary_table(result: SuiteBacktest) -> TextTable:
         "replica-hours / bound": rows["replica_hours_ratio"].map(text.number),
         "unserved (%)": rows["unserved_percent"].map(text.number),
         **text.outcome_columns(rows),
-        "worst input": rows["worst_input"],
     }
     return TextTable(columns)
 

@@ -9,9 +9,9 @@ lazy import pandas as pd
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import data_sentences, paragraph, seeds_text, software
 from k8slab.analysis.reports.latex import TextTable
-from k8slab.analysis.trials.guardrails import guardrail_sentence, with_guardrails
-from k8slab.analysis.trials.pairing import Favored, Pairing
-from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.findings import Finding
+from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.table import MAX_COLUMNS
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.domain.metrics.study_metrics import SUITE_SOURCES, direction_of
@@ -109,19 +109,13 @@ def worst_first(result: SuiteComparison, policy: str) -> pd.DataFrame:
     return result.by_input(policy).sort_values(["ratio", "lead"], ascending=[False, True], ignore_index=True)
 
 
-def answer(result: SuiteComparison) -> str:
-    """Give the wins, the aggregates and the cautions."""
-    name = result.subject
+def sentences(result: SuiteComparison) -> list[str]:
+    """Give the wins and the aggregates of the subject."""
     rows = list(result.summary().itertuples())
-    subject = next(row for row in rows if row.policy == name)
-    others = [row for row in rows if row.policy != name]
-    rival = "the best other policy on each" if len(others) > 1 else others[0].policy
+    subject = next(row for row in rows if row.policy == result.subject)
+    others = [row for row in rows if row is not subject]
+    rival = "the best other policy on each input" if len(others) > 1 else others[0].policy
     heading = result.heading(result.metric)
-    cautions = list(map(str, result._cautions))
-    wins = (
-        f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
-        f"{name} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}."
-    )
     interquartile = (
         f"Its interquartile mean of {heading} is {with_interval(subject.iqm, subject)}, against "
         f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
@@ -129,28 +123,23 @@ def answer(result: SuiteComparison) -> str:
     )
     # If the winner is unclear, a caution names both leaders and gives their ratios.
     is_clear = result._normalized_leader == result.ranked()[0]
-    ratios = _ratio_sentence(heading, subject, others) if is_clear and differ_in_scale(result._means) else ""
-    worst = "" if cautions else worst_sentence(result)
-    return paragraph(wins, ratios, interquartile, worst, trade_off(result), _realism_sentence(result), *cautions)
+    return [
+        f"{subject.policy} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}.",
+        _ratio_sentence(heading, subject, others) if is_clear and differ_in_scale(result._means) else "",
+        interquartile,
+        "" if result._cautions or len(result.inputs) == 1 else worst_sentence(result),
+    ]
 
 
-def leaders(result: SuiteComparison) -> list[Favored]:
-    """Return the leaders by either aggregate, and the subject if it wins on any input."""
-    rows = result.summary().set_index("policy")
-    names = [result.subject] if rows["wins"][result.subject] else []
+def conclusion(result: SuiteComparison, texts: list[str]) -> Finding:
+    """Return sentences that favor the leaders by either aggregate, and the subject if it wins on any input."""
+    names = [result.subject] if result.summary().set_index("policy")["wins"][result.subject] else []
     names += [result.ranked()[0], result._normalized_leader]
-    return Pairing.by_name(result.trials, result.manifest()["baseline"]).favoring(map(result.policies.index, names))
-
-
-def trade_off(result: SuiteComparison) -> str:
-    """Say what the `leaders` gave up, unless the answer to a question has done so."""
     is_starving = any(notice.code == "starvation" for notice in result._cautions)
-    said = ["wait_max", "jct_max"] if is_starving else []
-    text = "" if question_of(result) else guardrail_sentence(leaders(result), [result.metric], omitted=said)
-    return text.replace(":", " per run:", 1)
+    return Finding(texts, list(map(result.policies.index, names)), covers=["wait_max", "jct_max"] * is_starving)
 
 
-def _realism_sentence(result: SuiteComparison) -> str:
+def realism_sentence(result: SuiteComparison) -> str:
     """Give the utilization of windows, or the agreement of a built-in suite with real data on its own metric."""
     rows = result.by_input(result.subject)
     if "busy_percent" in rows and rows["busy_percent"].notna().any():
@@ -221,10 +210,9 @@ def summary_table(result: SuiteComparison) -> TextTable:
         "IQM": [with_interval(row.iqm, row) for row in rows.itertuples()],
         **outcome_columns(rows),
         "worst lead": [number(lead, signed=True) for lead in rows["worst_lead"]],
-        "worst input": rows["worst_input"],
         "geomean ratio": rows["geomean_ratio"].map(ratio_text),
     }
-    for metric in with_guardrails(result.trials, [result.metric])[1:]:
+    for metric in with_guardrails(result.trials, [result.metric])[1 : 1 + MAX_COLUMNS - len(columns)]:
         means = result.built_frame.groupby("policy")[metric].mean()
         columns[result.trials.record(metric).heading] = rows["policy"].map(means).map(number)
     return TextTable(columns)
@@ -299,7 +287,7 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         _TESTED if len(result.seeds) > 1 and not result._exact.all() else "",
         _UNTESTED if result._exact.any() else "",
         _FAILED_RUNS if result.built_frame["failed"].any() else "",
-        _realism_sentence(result),
+        realism_sentence(result),
         checksum_sentence(manifest),
         data_sentences(sources),
     )

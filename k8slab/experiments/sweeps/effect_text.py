@@ -1,6 +1,7 @@
 """The sentences and the table that say which parameters of a grid matter."""
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 import pandas as pd
@@ -9,12 +10,19 @@ from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.trials.amounts import gap_text
 from k8slab.analysis.trials.answer import Findings, seeds_sentence
 from k8slab.analysis.trials.contrast import Contrast
-from k8slab.analysis.trials.curves import SIGNIFICANCE, curve_finding
+from k8slab.analysis.trials.curves import (
+    FURTHER_SIGNIFICANCE,
+    SIGNIFICANCE,
+    Trend,
+    curve_finding,
+    find_trend,
+    trends_finding,
+)
 from k8slab.analysis.trials.effects import Certainty
 from k8slab.analysis.trials.findings import Finding, named_finding
 from k8slab.analysis.trials.labels import label_text
-from k8slab.analysis.trials.question import study_of
-from k8slab.analysis.trials.text import NumberFormat
+from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 lazy from k8slab.experiments.sweeps.parameter_effects import ParameterEffect
 lazy from k8slab.experiments.sweeps.result import Sweep
 
@@ -26,45 +34,86 @@ EFFECTS_METHOD: Final = (
 
 
 def grid_findings(sweep: Sweep, metrics: Sequence[str]) -> Findings:
-    """Give each parameter's effect on the first metric, and then the main effects on the other metrics."""
+    """Give each algorithm's effect on the first metric, their main effects on the others, and then the trends."""
     metric = metrics[0]
     by_metric = {name: sweep._parameter_effects(name) for name in metrics}
-    effects = by_metric.pop(metric)
+    compared = {name: [one for one in by_metric[name] if one.parameter in sweep._algorithms] for name in metrics}
+    effects = compared.pop(metric)
     found = [effect for effect in effects if effect.is_clear or _holds_in_all_conditions(sweep, metric, effect)]
     idle = [effect for effect in effects if effect.parameter not in [one.parameter for one in found]]
+    findings = [_finding(sweep, metric, effect, is_first=effect is found[0]) for effect in found]
     if not found:
-        contrast = study_of(sweep).contrast(metric)
-        return [(contrast, Finding([_no_effect(sweep, metric, idle)], [], notes=[seeds_sentence(contrast)]))]
-    findings = [_finding(sweep, metric, effect) for effect in found]
-    if idle:
+        contrast = sweep._contrast(metric)
+        findings = [(contrast, Finding([_no_effect(sweep, metric, idle)], [], notes=[seeds_sentence(contrast)]))]
+    elif idle:
         contrast, last = findings.pop()
         remark = f"Changing {_names(idle)} has no clear effect on it."
         findings.append((contrast, last._replace(sentences=[*last.sentences, remark])))
-    others = _on_other_metrics(by_metric, found, is_tradeoff=leads_with_tradeoff(metrics))
-    return findings + [_finding(sweep, *entry) for entry in sorted(others, key=lambda entry: metrics.index(entry[0]))]
+    others = _on_other_metrics(compared, found, is_tradeoff=bool(found) and leads_with_tradeoff(metrics))
+    findings += [_finding(sweep, *entry) for entry in sorted(others, key=lambda entry: metrics.index(entry[0]))]
+
+    trends: list[Trend] = []
+    for parameter in sweep._grid_effects.grid:
+        clear = [(name, one) for name in metrics for one in by_metric[name] if one.parameter == parameter]
+        clear = [(name, one) for name, one in clear if one.is_clear and parameter not in sweep._algorithms]
+        own = [find_trend(_contrast(sweep, name, parameter), _significance(one), min_points=2) for name, one in clear]
+        trends += filter(None, own)
+        if clear and not any(own):  # The values have no order, or the metric has no course. No condition is a winner.
+            contrast, finding = _finding(sweep, *clear[0])
+            findings.append((contrast, finding._replace(favored=[])))
+    return _with_trends(findings, trends)
 
 
-def _contrast(sweep: Sweep, metric: str, effect: ParameterEffect) -> Contrast:
+def with_uniform_trends(sweep: Sweep, findings: Findings) -> Findings:
+    """Add the trends that all variants share, if they do not differ or the user has singled out no parameter."""
+    has_baseline = question_of(sweep).baseline is not None
+    trends = [
+        find_trend(_contrast(sweep, contrast.metric, parameter), FURTHER_SIGNIFICANCE)
+        for contrast, _ in findings
+        for parameter in contrast.pairing.given
+        if contrast.others and not (has_baseline and contrast.has_difference)
+    ]
+    return _with_trends(findings, [one for one in trends if one and one.is_uniform and not one.is_untested])
+
+
+def _with_trends(findings: Findings, trends: Sequence[Trend]) -> Findings:
+    """Add the sentence of the trends. It has the notes on the metrics that no other finding is about."""
+    if not trends:
+        return findings
+    main = findings[0][0]
+    said = {contrast.metric for contrast, _ in findings}
+    further = [trend.contrast for trend in trends if trend.contrast.metric not in said]
+    notes = [omission_sentences(one.trials, one.metric, main.describe, one.record.subject) for one in further]
+    finding = trends_finding(trends, findings[-1][0].metric)
+    return [*findings, (main, finding._replace(notes=list(chain.from_iterable(notes))))]
+
+
+def _contrast(sweep: Sweep, metric: str, parameter: str) -> Contrast:
     """Compare the values of a parameter with its first one."""
-    return study_of(sweep).contrast(metric, {effect.parameter: sweep.grid[effect.parameter][0]})
+    return sweep._contrast(metric, {parameter: sweep.grid[parameter][0]})
 
 
-def _finding(sweep: Sweep, metric: str, effect: ParameterEffect) -> tuple[Contrast, Finding]:
+def _significance(effect: ParameterEffect) -> float:
+    """The test of the grid allows for the choice of the metric and the values. Without it, no further test may pass."""
+    return 0.0 if effect.test.certainty is Certainty.UNTESTED else SIGNIFICANCE
+
+
+def _finding(sweep: Sweep, metric: str, effect: ParameterEffect, *, is_first: bool = False) -> tuple[Contrast, Finding]:
     """Describe an effect in the sentences of a stated question."""
-    contrast = _contrast(sweep, metric, effect)
-    # The test of the grid allows for the choice of the metric and of the values. Without it, no further test may pass.
-    significance = 0.0 if effect.test.certainty is Certainty.UNTESTED else SIGNIFICANCE
-    if curve := curve_finding(contrast, significance):
+    contrast = _contrast(sweep, metric, effect.parameter)
+    if curve := curve_finding(contrast, _significance(effect)):
         return contrast, curve
     is_shown = contrast.has_difference or (contrast.has_clear_difference and effect.test.lacks_seeds)
     if not is_shown:  # The effect may be between two other values.
-        contrast = study_of(sweep).contrast(metric, {effect.parameter: effect.ends[0]})
-    return contrast, named_finding(contrast, significance, prefix=f"against {contrast.short_baseline}, ")
+        contrast = sweep._contrast(metric, {effect.parameter: effect.ends[0]})
+    has_only_baseline = sweep._algorithms == [effect.parameter] and not contrast.baselines[0]
+    prefix = "" if has_only_baseline else f"against {contrast.short_baseline}, "
+    return contrast, named_finding(contrast, _significance(effect), prefix=prefix, is_first=is_first)
 
 
 def _holds_in_all_conditions(sweep: Sweep, metric: str, effect: ParameterEffect) -> bool:
     """Return whether one value differs in every condition, which a noisy value can hide from the test of the grid."""
-    contrast = _contrast(sweep, metric, effect)
+    contrast = _contrast(sweep, metric, effect.parameter)
     if effect.test.lacks_seeds:
         return any(all(map(contrast.is_clear, group)) for group in contrast.groups())
     if not sweep.trials.differs(metric, contrast.baselines):

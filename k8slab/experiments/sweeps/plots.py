@@ -17,7 +17,7 @@ from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.plotting.plot_names import wrap_name
 from k8slab.analysis.trials.figure_layout import spread_values
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
-from k8slab.analysis.trials.question import question_of, study_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
@@ -185,7 +185,7 @@ class SweepPlots(TrialPlots):
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the picture with which the report opens, or `means` of a given metric."""
         sweep = self._result
-        if metric or not sweep.grid or not sweep.metrics or study_of(sweep).compares_variants:
+        if metric or not sweep.grid or not sweep.metrics or sweep._study().compares_variants:
             return super().__call__(metric, ax)
         if leads_with_tradeoff(sweep.leading_metrics):
             return self.tradeoff(*DETECTOR_TRADEOFF, ax=ax)
@@ -398,7 +398,7 @@ def _legend_texts(sweep: Sweep, parameters: Sequence[str]) -> tuple[str, pd.Seri
 
 def _joined_setting(sweep: Sweep) -> tuple[str, Ints]:
     """Return the parameter along which a trade-off joins its points, or "", and the combinations in its order."""
-    pairing = study_of(sweep).contrast().pairing
+    pairing = sweep._contrast().pairing
     varied = _varied(sweep)
     scales = {name: scale for name in varied if (scale := pairing.scale(name)) is not None}
     if not scales:  # Settings such as "low" and "high" have the order of the grid.

@@ -10,7 +10,7 @@ from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.labels import label_text
-from k8slab.analysis.trials.question import question_of, study_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD, effects_table
@@ -26,7 +26,7 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     shown = list(stated) or sweep.trials.select(sweep._plot_metrics() if metrics is None else metrics)
     sections = [_failures(sweep)] if len(sweep.built_failures) else []
     figures = (
-        {} if study_of(sweep).compares_variants else {metric: _plots(sweep, metric) for metric in shown if sweep.grid}
+        {} if sweep._study().compares_variants else {metric: _plots(sweep, metric) for metric in shown if sweep.grid}
     )
     lead = None
     if len(stated) > 1 or (figures and leads_with_tradeoff(shown)):
@@ -34,13 +34,13 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     elif figures:
         lead = figures[shown[0]].pop(0)
     # The report has the test of each metric that its text names.
-    tested = list(dict.fromkeys([*study_of(sweep).metrics, *shown[:1]]))
+    tested = list(dict.fromkeys([*sweep._metrics, *shown[:1]]))
     tables = [
         effects_table(sweep, name) for name in tested if not question_of(sweep) and sweep._parameter_effects(name)
     ]
     if tables:
         sections.append(section("Effects of the parameters", EFFECTS_METHOD, table=pd.concat(tables)))
-    if shown and not (stated and study_of(sweep).compares_variants):
+    if shown and not (stated and sweep._study().compares_variants):
         sections.append(means_section(sweep, with_guardrails(sweep.trials, shown)))
     sections += differences_sections(sweep, tested)
     sections += folded(section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots)

@@ -15,7 +15,7 @@ from k8slab.analysis.methods.paragraphs import (
 from k8slab.analysis.reports.cautions import with_cautions
 from k8slab.analysis.trials.curves import has_scale, trend_method
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
-from k8slab.analysis.trials.question import question_of, study_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD
 from k8slab.units import counted, joined
 lazy from k8slab.experiments.sweeps.result import Sweep
@@ -86,7 +86,7 @@ def methods(sweep: Sweep) -> str:
         outage_sentence(sweep.trials, question_of(sweep).metrics),
         statistics_sentences(len(sweep.seeds), compared="combinations" if combinations > 1 else ""),
         EFFECTS_METHOD if is_grid and not question_of(sweep) else "",
-        trend_method(study_of(sweep).contrast()) if has_curve else "",
+        trend_method(sweep._contrast()) if has_curve else "",
         checksum_sentence({"code and inputs": sweep.fingerprint, "seeds": sweep.seeds}),
         data_sentences(sweep.sources),
     )

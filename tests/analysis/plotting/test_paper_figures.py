@@ -51,7 +51,7 @@ def unfinished(policy="best-fit", seed=0):
 def test_saved_figure_has_the_caveat_without_its_advice(tmp_path):
     result = k8slab.sweep(unfinished, {"policy": ["best-fit"]}, 1, workers=1, progress=False)
     (caveat,) = result.caveats()
-    path = k8slab.save_figure(result.plot.means("nodes_occupied_mean"), tmp_path / "figure.svg")
+    path = k8slab.save_figure(result.plot.means("nodes_occupied_mean"), tmp_path / "figure.svg", width=20)
     text = " ".join(re.findall("<!-- (.*) -->", path.read_text()))
     assert caveat[:12] in text
     assert "until=" in caveat

@@ -12,7 +12,6 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab._typography import typeset_html
 from k8slab.analysis.outcomes import choose_outcomes
-from k8slab.analysis.trials.question import study_of
 
 pytestmark = pytest.mark.long
 
@@ -70,11 +69,11 @@ def typeset(text):
 @pytest.mark.parametrize("kind", EXPERIMENTS)
 def test_result_without_a_question_asks_for_its_leading_metrics(kind):
     result = EXPERIMENTS[kind]()
-    asked = result.focus(study_of(result).metrics)
+    asked = result.focus(result._metrics)
     assert set(result.leading_metrics) <= set(asked.leading_metrics)
     assert result.text.splitlines()[:2] == asked.text.splitlines()[:2]
     assert notes(result) == notes(asked)
-    assert result._question_tables()[0][0].iloc[:, :3].equals(asked._question_tables()[0][0].iloc[:, :3])
+    assert result._page_tables()[0][0].iloc[:, :3].equals(asked._page_tables()[0][0].iloc[:, :3])
 
 
 @pytest.mark.parametrize("kind", RESULTS)
@@ -137,7 +136,7 @@ def test_trivial_gap_does_not_lead_although_it_is_exact(other, leads):
 def test_text_of_a_counterfactual_names_a_setting_in_words():
     failing = sim.Store(losses=[{"at": 60, "duration": 90, "members": 2}])
     text = served(store=sim.Store()).counterfactual(store=failing, **QUIET).text
-    assert "changes the store losses from none to (at: 60, duration: 90, members: 2)" in text
+    assert "changes losses from none to (at: 60, duration: 90, members: 2)" in text
     assert not re.search(r"\w\.[a-z]|[_={]", text)
 
 

@@ -50,9 +50,9 @@ def test_equal_ratios_do_not_contradict_the_interquartile_mean():
 @pytest.mark.parametrize(
     ("entries", "words"),
     [
-        ({}, "(2 inputs, 1 seed)"),
-        ({"generated": True}, "(2 synthetic inputs, 1 seed)"),
-        ({"synthetic": ["log/1"]}, "(2 inputs, 1 synthetic, 1 seed)"),
+        ({}, "(2 inputs)"),
+        ({"generated": True}, "(2 synthetic inputs)"),
+        ({"synthetic": ["log/1"]}, "(2 inputs, 1 synthetic)"),
     ],
 )
 def test_answer_says_which_inputs_are_synthetic(entries, words):

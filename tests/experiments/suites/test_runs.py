@@ -334,7 +334,7 @@ def test_windows_of_a_log_are_ranked_by_a_given_metric_and_repeated():
     with pytest.warns(InputWarning, match="No job waits in log/4, which decides nothing"):
         result = k8slab.replay(suite=suite, queues=["fcfs", "sjf"], metric="wait_mean", **QUIET)
     assert result.by_input()["mean"].tolist() == [(9 + 208 + 217) / 4, (8 + 17 + 29) / 4, 0, 0]
-    assert "(2 windows, 1 seed)" in result.text
+    assert "(2 windows), with one seed" in result.text
     assert result.methods().count("cut log into 4 windows") == 1
     assert "true run times for 2 of 8 jobs" in result.methods()
     assert eval(result.worst_call(), {"k8slab": k8slab, "suite": suite}).by_input("fcfs")["lead"].tolist() == [-95]

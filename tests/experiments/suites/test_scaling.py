@@ -125,7 +125,7 @@ def test_no_autoscaler_beats_the_bound(seed):
 @pytest.mark.long
 def test_answer_leads_with_the_score_and_names_the_missing_baseline(result):
     answer = result.answer()
-    assert "(1 input), late scores 2.73, against 1.00 for in time and " in answer
+    assert answer.splitlines()[1].startswith("late scores 2.73, against 1.00 for in time and ")
     assert "0.91 times the bound's replica-hours and leaves 11.90 % of the load unserved" in answer
     assert answer.endswith("There is no tuned HPA, because the suite has no part for tuning.")
     assert result.worst_call() == "k8slab.backtest(suite=suite.select('step'), autoscalers=autoscalers)"
@@ -174,7 +174,8 @@ def test_giving_up_at_a_surge_makes_no_winner(tmp_path, undrawn):
     # In replica-minutes, idle uses 41 on each load. On the launch, it leaves 96 of 136 unserved.
     scores = [41 / 40, ((41 / 40) ** 3 * (41 + 20 * 96) / 136) ** 0.25]
     assert result.summary().loc[0, ["iqm", "geomean"]].tolist() == pytest.approx(scores)
-    assert result.text.startswith("No clear winner: idle leads by interquartile mean, but default HPA by geometric")
+    assert result.text.splitlines()[1].startswith("No clear winner: idle leads by interquartile mean, but default HPA")
+    assert result.text.count("No clear winner") == 1
     assert 'Its worst input is "launch"' in result.text
     assert 'The worst input of idle is "launch"' in result.about("default HPA").text
     assert result.plot.replicas().get_title("left") == "launch"

@@ -146,7 +146,7 @@ def test_answer_says_how_a_run_without_a_leader_counts():
         k8slab.sweep(trial, {"until": [until, "2s"]}, seeds=1, metric="without_leader_max_ms", **QUIET).text
         for until in ("10ms", "1s")
     )
-    assert "elected no leader" in short
+    assert "No leader was elected" in short
     assert "elected no leader" not in enough
 
 

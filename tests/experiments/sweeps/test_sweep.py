@@ -197,5 +197,5 @@ def test_heatmap_shows_the_mean_of_each_cell(result, x, y):
 def test_report_has_plots_differences_and_methods(result, tmp_path):
     page = result.to_html(tmp_path / "report.html", metrics=["value"]).read_text(encoding="utf-8")
     assert page.count("data:image/svg+xml") == 3
-    assert "minus slope=1 in the same condition. Runs are paired by seed" in page
+    assert "minus shape=flat in the same condition. Runs are paired by seed" in page
     assert "to run 6 combinations of slope (1, 2, 4) and shape (flat, steep), with 9 seeds (0 to 8)" in page

@@ -42,8 +42,11 @@ def test_action_that_hits_no_member_warns_and_is_in_the_text(actions, reason):
 
 def test_schedule_reports_unknown_members_and_actions_after_its_end():
     actions = (raft.Crash("1ms", "c"), raft.Crash("1m", "a"))
-    with pytest.warns(InputWarning, match="there is no member 'c'.* at 1m hit no member: the run ended at"):
+    with pytest.warns(InputWarning) as caught:
         raft.RaftLab().run_schedule(raft.Schedule(("a", "b"), actions=actions, faults_until="100ms"))
+    unknown, late = (str(warning.message) for warning in caught)
+    assert "there is no member 'c'" in unknown
+    assert "at 1m hit no member: the run ended at" in late
 
 
 def test_actions_that_hit_are_not_reported():

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from k8slab.analysis.reports.latex import TextTable
-from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.table import means_table
 from k8slab.experiments.scheduling.output.metric_text import label_of, number
 from k8slab.policies.feasibility import gpu_model_matters, tracks_devices
@@ -50,7 +49,8 @@ def bound_note(comparison: Comparison) -> str:
 def ranking_table(comparison: Comparison, metrics: Sequence[str], *, compared: bool = False) -> TextTable:
     """Return `table` with any current placement, and the gap and, if `compared`, the difference in the first metric."""
     reference = comparison.baseline if comparison.current is None else comparison.CURRENT
-    table = means_table(study_of(comparison), metrics, metrics[:1] if compared else (), reference)
+    study = comparison._study(metrics, reference)
+    table = means_table(study.contrasts, study.rows)
     frame = comparison.gaps()
     gaps = dict(zip(frame["policy"], frame["gap_percent"], strict=True))
     if comparison.current is not None:
@@ -58,7 +58,8 @@ def ranking_table(comparison: Comparison, metrics: Sequence[str], *, compared: b
         gap = comparison.bound.gap(comparison.current[comparison.headline])
         gaps[comparison.CURRENT] = gap if gap >= 0 else math.nan
     if compared and len(table) > 1:
-        table.columns = [*table.columns[:-2], f"vs {reference}", "verdict"]
+        table[f"vs {reference}"] = list(map(study.contrasts[0].difference, study.rows))
+        table["verdict"] = list(map(study.contrasts[0].verdict, study.rows))
     table.insert(2, "gap", ["" if math.isnan(gaps[name]) else f"{gaps[name]:,.1f} %" for name in table["policy"]])
     return table
 

@@ -9,7 +9,6 @@ from matplotlib.lines import Line2D
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
-from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.records import record_of
 from k8slab.domain.metrics.directions import LOWER
 from k8slab.domain.metrics.study_metrics import NODE_COUNTS
@@ -156,7 +155,7 @@ def policy_comparison(comparison: Comparison, metric: str | None = None, ax: Axe
     UnknownName
         If the metric is unknown.
     """
-    metric = metric or study_of(comparison).metrics[0]
+    metric = metric or comparison._metrics[0]
     record = comparison.trials.record(metric)
     lower = record.direction == LOWER
     rows = comparison.trials.summary(metric).round(6).sort_values("mean", ascending=lower, kind="stable")

@@ -13,7 +13,6 @@ from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.reports.page import Section, folded, inputs_section, section
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
-from k8slab.analysis.trials.question import study_of
 from k8slab.experiments.result_report import differences_sections, page
 from k8slab.experiments.scheduling.output.comparison_notes import (
     bound_note,
@@ -59,7 +58,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         _inputs(comparison, manifest),
         section("Definitions of the metrics", table=_glossary(metrics), plain=True),
     ]
-    lead = None if study_of(comparison).compares_variants else lead_figure(comparison)
+    lead = None if comparison._study().compares_variants else lead_figure(comparison)
     return page(
         comparison, _title(comparison), lead, _facts(comparison), sections + folded(details), comparison.notices
     )
