@@ -1,12 +1,21 @@
-"""Validation of the seeds of an experiment."""
+"""The seeds of an experiment: their default number, and their validation."""
 
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
+from typing import Final
 
 from k8slab import limits
 from k8slab.errors import InputError
 from k8slab.validation import check_integer, check_seed
+lazy from k8slab.analysis.trials.statistics import seeds_needed
+
+_USUAL_SEEDS: Final = 10
+
+
+def default_seed_count(variants: int) -> int:
+    """Return the default number of seeds of a random experiment, with which each difference can be significant."""
+    return max(_USUAL_SEEDS, seeds_needed(variants - 1))
 
 
 def seed_list(seeds: Iterable[int] | int, first: int = 0) -> tuple[int, ...]:

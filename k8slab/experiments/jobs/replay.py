@@ -99,8 +99,8 @@ def replay(
     processors, gpus : int, optional
         The size of the pool, if there is no `cluster`; see `Trace.pool`.
     seeds : iterable of int or int, optional
-        The seeds, or their number, starting at `seed`; by default one.
-        They determine random ties and faults, equally for all queues.
+        The seeds, or their number, starting at `seed`. They determine random ties and faults, equally for all queues.
+        The default is one. Without a `seed`, queues that draw more than ties get 10, or as many as a verdict needs.
     resample : int or bool, default False
         Run every queue on this many samples of the trace, each drawn by one seed; see `Trace.resample`. True means one
         for each of `seeds`, or else 20. The intervals then show how far the result could differ on another trace of
@@ -188,7 +188,7 @@ def replay(
             groups=_node_groups(settings["autoscalers"]),
         )
     runs = QueueRunner(source, inputs_of, settings, blocks=blocks, kueue_of=kueue_of, warmup=warmup, until=until)
-    chosen_seeds = sample_seeds(resample, 1 if seeds is None else seeds)
+    chosen_seeds = sample_seeds(resample, seeds)
     return question.run(partial(runs.compare, policies, chosen_seeds, workers=workers, progress=progress))
 
 

@@ -61,9 +61,9 @@ class Resampling(NamedTuple):
         return tuple(dict.fromkeys(kept))
 
 
-def sample_seeds(resample: int | bool, seeds: Iterable[int] | int) -> Iterable[int] | int:
+def sample_seeds(resample: int | bool, seeds: Iterable[int] | int | None) -> Iterable[int] | int | None:
     """Return the seeds of a replay, or their number. With `resample`, each seed draws one sample."""
-    has_seeds = not (isinstance(seeds, int) and seeds == 1)  # 1 is the default of `replay`.
+    has_seeds = seeds is not None and not (isinstance(seeds, int) and seeds == 1)
     if resample is False:
         return seeds
     if resample is True:

@@ -59,7 +59,7 @@ def test_interrupted_backtest_compares_only_common_seeds():
         ((2, 3), (60, 5), "The p95 wait time is 92 % lower with b: 5s against 1m."),
         ((2, 2, 2), (5, 5, 5), "The node cost is the same with b and c: 2."),
         ((2, 2, 3), (60, 5, 5), "The best variant, b, ties with c."),
-        ((2, 3, 4), (30, 60, 5), "with a, at 2. It is 50 % higher with b and 100 % higher with c."),
+        ((2, 3, 4), (30, 60, 5), "with a, at 2, and 50 % higher with b. It is 100 % higher with c."),
         ((2, 3), (np.nan, np.nan), "The node cost is 50 % higher with b: 3 against 2."),
         ((2, 2.05), (np.nan, np.nan), "The node cost is 2.5 % higher with b: 2.05 against 2."),
     ],
@@ -160,9 +160,9 @@ def test_invalid_arguments_are_rejected(given, message):
 
 
 @pytest.mark.long
-def test_default_seeds_are_reported_as_too_few():
+def test_three_seeds_are_reported_as_too_few():
     variants = {"small": ClusterAutoscaler(groups=SMALL), "large": ClusterAutoscaler(groups=LARGE)}
-    result = k8slab.backtest(simulation(), variants, until="10m", workers=1, progress=False)
+    result = k8slab.backtest(simulation(), variants, until="10m", seeds=3, workers=1, progress=False)
     assert result.seeds_needed == 6
     assert "A significant difference needs at least 6 seeds." in result.answer()
     assert "6 needed" in repr(result)
@@ -243,7 +243,7 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
     opening, overload, requested, *_ = found.text.splitlines()
     assert opening.startswith("Against three, for 30m on a fixed cluster, with 2 seeds")
     assert overload.endswith("against 25 %.")
-    assert requested.endswith("higher with eight: 49.9 against 18.8 %.")
+    assert requested.endswith("higher: 49.9 against 18.8 %.")
     assert found.pareto("pending_p95") == ["three"]
     assert found.pareto() == found.pareto("overload_percent") == ["three", "eight"]
     assert "cost" not in " ".join(found.table().columns)
