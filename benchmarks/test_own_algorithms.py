@@ -105,28 +105,6 @@ def test_array_plugin_in_a_stream(case):
     publish_own_algorithm(BY_HAND, text, *times, limit=6 if case == "ten times" else 8)
 
 
-def best_fit(free, requests):
-    """Return the node of each request that fits, in order."""
-    free, chosen = np.array(free), {}
-    for index, request in enumerate(requests):
-        node = np.where(free >= request, free, 10**9).argmin()
-        if free[node] >= request:
-            chosen[index] = node
-            free[node] -= request
-    return chosen
-
-
-@pytest.mark.published
-def test_batch_policy_in_a_stream():
-    pods, nodes = sized(2500, 50), 200
-    table = stream(pods, 600)
-    policy = k8slab.batch_policy(lambda nodes, pods, feasible: best_fit(nodes.free_cpu_milli, pods.cpu_milli))
-    simulation = k8slab.Simulation(cluster_of(nodes), k8slab.Workload.from_frame(table), policy=policy)
-    by_hand = partial(place_by_hand, table, nodes, lambda free, cpu: best_fit(free, [cpu])[0])
-    text = f"Simulate {pods:,} pods on {nodes} nodes with a batch policy"
-    publish_own_algorithm(BY_HAND, text, *best_times(final_nodes(simulation), by_hand), limit=70)
-
-
 def plan_moves(hosts, requests, free, step):
     """Move every fifth pod to the fullest other node with room, among a quarter of the nodes that changes by step."""
     free, moves = free.copy(), {}

@@ -1,4 +1,4 @@
-"""Runs whose scheduling decisions take time."""
+"""Runs whose scheduling decisions take time, in single steps. `test_hooks.py` has the compiled loop."""
 
 from contextlib import nullcontext
 from unittest import mock
@@ -31,22 +31,8 @@ def in_steps():
 
 
 def timed(simulation, until, context=nullcontext):
-    with context():
+    with in_steps(), context():
         return cpu_seconds(lambda: simulation.run(until, progress=False), rounds=sized(3, 1))
-
-
-@pytest.mark.parametrize("scale", [1, 10])
-def test_timed_run_against_the_same_run_in_steps(scale):
-    nodes, pods = scale * sized(100, 10), scale * sized(2000, 30)
-    run, seconds = timed(stream(nodes, pods, 0.7, TIMED), "completion")
-    instant, instant_s = timed(stream(nodes, pods, 0.7, None), "completion", in_steps)
-    assert run.metrics["pods_placed"][0] == instant.metrics["pods_placed"][0] == pods
-    check_answer(run.frames.pods["bound_s"].round(6).tolist())
-    report(
-        f"{pods:,} pods on {nodes:,} nodes with 10 ms",
-        f"{seconds:.2f} s, {seconds / instant_s:.2f} times a run in steps",
-    )
-    assert_full_size(seconds <= 2 * instant_s)
 
 
 @pytest.mark.filterwarnings("ignore:The run ended")

@@ -59,3 +59,16 @@ def test_drain_without_report_imports_no_compiler_and_no_plotting(tmp_path):
     modules = modules_after(DRAIN, tmp_path)
     assert modules & {"numba", "llvmlite", "matplotlib", "jinja2", "scipy", "k8slab.domain.raft"} == set()
     assert not (tmp_path / "what-if.html").exists()
+
+
+def test_modest_comparison_compiles_no_placement_kernel_and_equals_single_calls(tmp_path):
+    code = """
+cluster, workload = k8slab.Cluster.synthetic(nodes=20), k8slab.Workload.synthetic(pods=600)
+result = k8slab.compare(cluster, workload, ["best-fit", "kube-default"], 2, order="given", node_order="given")
+for row in result.to_frame().itertuples():
+    alone = k8slab.schedule(cluster, workload, row.policy, seed=row.seed, path="stepwise")
+    assert row.placed == (alone.node_rows >= 0).sum() > 0
+"""
+    modules_after(code, tmp_path)
+    assert list(tmp_path.rglob("*place_by*.lost"))
+    assert list(tmp_path.rglob("*place_by*.nbc")) == []

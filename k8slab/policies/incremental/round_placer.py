@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError
@@ -22,6 +22,7 @@ from k8slab.policies.incremental.array_placer import ArrayPlacer
 from k8slab.policies.incremental.index_state import IndexState
 from k8slab.policies.incremental.interval_calls import IntervalCalls, IntervalPod, RunningInterval, special_inputs
 from k8slab.policies.incremental.loop_call import LoopCall
+from k8slab.policies.node_plugins.pod_facts import waiting_s
 from k8slab.policies.node_plugins.views import Pods, request_matrix
 from k8slab.policies.policy import Policy
 
@@ -102,6 +103,7 @@ class _RoundCalls(IntervalCalls):
         self._all_pods = Pods(pods, plugin.declared)
         self._special = special_inputs(plugin, pods)
         self._generator = rng
+        self._arrival_ns = interval.at_ns
         # The pods of the latest round, as indices into the interval's, and the function's answer.
         self._offered = offered[:0]
         self._value: Any = None
@@ -137,10 +139,20 @@ class _RoundCalls(IntervalCalls):
             return pods.names.take(offered).to_array()
         if name == "request":
             return request_matrix(pods.schema, pods.requests[offered])
+        if name == waiting_s.__name__:
+            return self._waiting_s(offered, now_ns)
         with self._update_lock:
             self.update_state()
         current = replace(self._state.pod_columns(self._pod_rows[offered]), now_ns=now_ns)
         return getattr(Pods(current, self._plugin.declared), name)
+
+    def _waiting_s(self, offered: Ints, now_ns: int) -> Floats:
+        """The state knows since when the pods wait that were pending before the interval. These are the oldest."""
+        earlier, arrived = np.split(offered, [np.count_nonzero(offered >= len(self._arrival_ns))])
+        waited_s = (now_ns - self._arrival_ns[arrived]) / 1e9
+        if not len(earlier):
+            return waited_s
+        return np.concatenate([waiting_s(replace(self._columns.pods, now_ns=now_ns), earlier), waited_s])
 
     def _batch(self) -> tuple[NodeColumns, PodColumns, Ints]:
         return self._state.node_columns(), self._state.pod_columns(self._pod_rows[self._offered]), NO_DECISIONS

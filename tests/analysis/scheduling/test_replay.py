@@ -108,3 +108,14 @@ def test_departed_nominated_pod_reserves_no_capacity() -> None:
     placement = k8slab.schedule(Cluster.from_kubernetes(items), Workload.from_kubernetes(items), departures=[1, -1])
     assert placement.explain("default/y").chosen == "n"
     assert np.array_equal(placement.node_rows, [0, 0])
+
+
+@pytest.mark.parametrize("name", ["best-fit", "fgd"])
+def test_recorded_devices_give_the_snapshot_of_choosing_them_again(name):
+    cluster, workload = k8slab.datasets.openb()
+    placement = k8slab.schedule(cluster, workload.take(np.arange(60)), name, path="stepwise")
+    assert np.count_nonzero(placement.devices) > 8
+    for before in (5, 30, 60):
+        recorded, chosen_again = placement.snapshot(before), placement.snapshot(before, placement.policy)
+        assert snapshot_contents(recorded) == snapshot_contents(chosen_again)
+        np.testing.assert_array_equal(recorded.devices.free, chosen_again.devices.free)

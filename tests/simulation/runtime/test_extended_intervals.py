@@ -65,7 +65,7 @@ def random_batch_policy(random, log):
     form = random.choice(["dict", "list", "names"])
     skipped = random.choice([0, 0.3])
     # From some call on, the function may read an input for which the state must catch up.
-    late_input = random.choice([None, None, None, "waiting_s", "pods"])
+    late_input = random.choice([None, None, None, "limit", "pods"])
     reads_usage = random.random() < 0.5
     first_late_call = random.randrange(300)
 
@@ -73,10 +73,10 @@ def random_batch_policy(random, log):
         request, free = pods.request, nodes.free.copy()
         log.append((nodes.time_s, list(pods.name), request.strides, free.tolist(), feasible.tolist(), len(nodes)))
         log.append(
-            (reads_usage and nodes.usage_cpu_milli.tolist(), pods.priority.tolist(), list(pods.label("image", "")))
+            (reads_usage and nodes.usage_cpu_milli.tolist(), pods.waiting_s.tolist(), list(pods.label("image", "")))
         )
         if late_input and len(log) > first_late_call:
-            log.append(pods.waiting_s.tolist() if late_input == "waiting_s" else list(nodes.pods.name))
+            log.append(pods.cpu_limit_milli.tolist() if late_input == "limit" else list(nodes.pods.name))
         chosen = {}
         for pod in rng.permutation(len(pods)).tolist():
             fitting = np.flatnonzero(feasible[pod] & (free >= request[pod]).all(axis=1))
