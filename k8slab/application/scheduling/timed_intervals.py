@@ -1,4 +1,7 @@
-"""Hand the queues and the open decisions of a `TimedScheduler` to the fast-forward loop, and take them back."""
+"""Hand the queues and the open decisions of a `TimedScheduler` to the fast-forward loop, and take them back.
+
+The two versions of the scheduler are compared by `test_timed_schedulers_make_the_same_decisions`.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -165,17 +165,26 @@ def assert_equal_routes(feature, seed):
     return share
 
 
+def mean_share_in_loop(feature, first_seed):
+    return np.mean([assert_equal_routes(feature, seed) for seed in range(first_seed, first_seed + 8)])
+
+
 @pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("first_seed", range(0, 80, 8))
-class TestRandomRuns:
-    def test_batch_policy_gets_the_same_calls(self, first_seed):
-        assert np.mean([assert_equal_routes("batch", first_seed + step) for step in range(8)]) > 0.2
+def test_batch_policy_gets_the_same_calls(first_seed):
+    assert mean_share_in_loop("batch", first_seed) > 0.2
 
-    def test_timed_schedulers_make_the_same_decisions(self, first_seed):
-        assert np.mean([assert_equal_routes("schedulers", first_seed + step) for step in range(8)]) > 0.2
 
-    def test_pods_start_at_the_same_times(self, first_seed):
-        assert np.mean([assert_equal_routes("start_delays", first_seed + step) for step in range(8)]) > 0.2
+@pytest.mark.ci_cases(1)
+@pytest.mark.parametrize("first_seed", range(0, 80, 8))
+def test_timed_schedulers_make_the_same_decisions(first_seed):
+    assert mean_share_in_loop("schedulers", first_seed) > 0.2
+
+
+@pytest.mark.ci_cases(1)
+@pytest.mark.parametrize("first_seed", range(0, 80, 8))
+def test_pods_start_at_the_same_times(first_seed):
+    assert mean_share_in_loop("start_delays", first_seed) > 0.2
 
 
 def first_fit(nodes, pods, feasible):
