@@ -21,8 +21,9 @@ _CLASSES_OF_GUIDES: Final = (
     "LocalNetwork", "LocalitySpeed", "LogNormal", "LostHeartbeats", "Metric", "NetworkModel", "NodeFailures",
     "NodeGroup", "NodePool", "PhiAccrual", "PodHangs", "PodScheduler", "PodStream", "Poisson", "PrometheusExporter",
     "PrometheusSource", "RecordedLoad", "RedisConsensus", "ReportedHealth", "Request", "ResponseTime", "Schedulers",
-    "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet", "Store", "ThresholdAutoscaler", "Traffic",
-    "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler", "VirtualClock", "WorkloadUpdate", "ZmqNetwork",
+    "SpotCapacity", "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet", "Store", "ThresholdAutoscaler",
+    "Traffic", "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler", "VirtualClock", "WorkloadUpdate",
+    "ZmqNetwork",
 )  # fmt: skip
 
 

@@ -33,6 +33,7 @@ FAULTS = {
     "late": sim.LateHeartbeats(probability=0.9, delay=("40s", "120s")),
     "slow": sim.SlowNodes(mtbf="30m"),
     "spot": sim.SpotInterruptions(per_hour=0.7),
+    "capacity": sim.SpotCapacity({"time_s": [0, 700, 1300, 3600], "available": [20, 2, 20, 20]}),
     "unavailable": sim.UnavailableOfferings(at="5m", duration="20m", nodes=SPOT),
     **{f"listed {name}": listed(name, duration=400) for name in ("down", "partition", "not_ready", "silent")},
     **{f"listed {name}": listed(name, duration=400, amount=60) for name in ("late", "slow")},
@@ -51,7 +52,7 @@ def run_with(fault, autoscaler, seed):
     web = sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, replicas=10, load=load, usage=usage)
     cluster = k8slab.Cluster.from_frame({"node": NODES, "cpu": 6, "memory": "32Gi", **LABELS})
     autoscalers = [autoscaler]
-    if isinstance(fault, sim.SpotInterruptions | sim.UnavailableOfferings):
+    if isinstance(fault, sim.SpotInterruptions | sim.SpotCapacity | sim.UnavailableOfferings):
         machine = sim.InstanceType(name="small", resources={"cpu": 3, "memory": "16Gi"}, price_per_hour=1)
         group = sim.NodeGroup(name="spot", instance_type=machine, initial=4, max_size=20, labels=SPOT)
         cluster = sim.cluster_of([group])

@@ -53,6 +53,10 @@ def listed(duration_s):
     )
 
 
+def shortage(left):
+    return sim.SpotCapacity({"time_s": [0, 1000, 1300, 1800], "available": [50, left, 50, 50]}, warning=0)
+
+
 NEVER = "36500d"
 ROWS = {
     "node": Row(partial(outage, sim.NodeFailures), (0, 30, 200), UNDETECTED + JOBS),
@@ -75,6 +79,7 @@ ROWS = {
         lambda share: sim.LateHeartbeats(probability=share, delay="1h"), (0, 0.7, 0.99), REPLICAS, False
     ),
     "spot": Row(lambda rate: sim.SpotInterruptions(per_hour=rate, warning=0), (0, 6, 60), REPLICAS),
+    "spot-capacity": Row(shortage, (2, 1, 0), REPLICAS),
     "unavailable": Row(lambda at: sim.UnavailableOfferings(at=at, nodes=SPOT), (NEVER, 700, 0), ("pending_mean",)),
 }
 
@@ -97,7 +102,7 @@ def simulate(kind, size=None, health=None):
         parts,
         faults=[] if size is None else [ROWS[kind].fault(size)],
         health=health or sim.Health(),
-        autoscalers=[sim.ClusterAutoscaler([group])] if kind in ("spot", "unavailable") else [],
+        autoscalers=[sim.ClusterAutoscaler([group])] if kind in ("spot", "spot-capacity", "unavailable") else [],
         checkpoints=k8slab.Checkpoints(70),
         reporters=[k8slab.analysis.ResponseTime("web", "10ms", "1s", threads=1)],
         start_ready=True,

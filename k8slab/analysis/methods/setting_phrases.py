@@ -196,6 +196,7 @@ _HEALTH: Final = {
     "SpotInterruptions": Wording(
         "spot interruptions", ("a rate of {per_hour} per node-hour", "a warning time of {warning}")
     ),
+    "SpotCapacity": Wording("the spot capacity", ("a recorded trace ({trace})", "a warning time of {warning}")),
     "Schedulers": Wording(
         "the control plane", ("{count} scheduler{s} with a shared queue", "a decision time of {decision_time}")
     ),

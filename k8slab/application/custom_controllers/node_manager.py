@@ -88,6 +88,8 @@ class NodeManager:
         self._on_change = on_change
         # Node row -> the controller that deleted its object, and when the garbage collector deletes its pods.
         self._deletions: dict[int, tuple[str, int]] = {}
+        # Node row -> when the cloud terminates its machine, for the spot nodes that have got their warning.
+        self.interrupted: dict[int, int] = {}
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:

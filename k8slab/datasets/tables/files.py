@@ -44,6 +44,7 @@ _SHEET_TITLES: Final = {
     "node type": ("power", "energy"),
     "carbon intensity": ("carbon", "intensity"),
     "failure": ("fail", "fault", "outage"),
+    "capacity": ("spot", "capacity", "availability"),
     "flow": ("traffic", "flow"),
 }
 

@@ -383,7 +383,7 @@ _NODE_AUTOSCALING: Final = (
 _SPOT: Final = (
     Metric("cost_spot", "cost of spot nodes (currency units)", "money", "The spot nodes' part of `cost`"),
     Metric("cost_on_demand", "cost of on-demand nodes (currency units)", "money", "The rest of `cost`"),
-    _count("spot_interruptions", "spot interruptions", "Nodes that received an interruption warning"),
+    _count("spot_interruptions", "spot interruptions", "Nodes that were warned, or reclaimed while booting"),
     _count("spot_pods_lost", "pods lost to spot interruptions", "Pods that left an interrupted node or stopped on it"),
     _count("spot_pods_killed", "pods killed with a spot node", "Pods that were still on a node at its termination"),
     Metric("spot_work_lost", "work lost to spot interruptions", "s", "The run time that jobs had to repeat"),

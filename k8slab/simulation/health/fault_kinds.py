@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from k8slab.simulation.health.cloud_faults import SpotInterruptions, UnavailableOfferings
+from k8slab.simulation.health.cloud_faults import SpotCapacity, SpotInterruptions, UnavailableOfferings
 from k8slab.simulation.health.container_faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.heartbeat_faults import FlappingHeartbeats, LateHeartbeats, LostHeartbeats, SlowNodes
@@ -32,6 +32,7 @@ KINDS: Final[dict[str, type[Fault]]] = {
         PodHangs,
         OomKills,
         SpotInterruptions,
+        SpotCapacity,
         UnavailableOfferings,
     )
 }

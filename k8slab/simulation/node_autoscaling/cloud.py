@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from operator import is_
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import numpy as np
 
@@ -37,6 +37,7 @@ from k8slab.units import counted, duration_ns, format_amount
 
 _DRAW_BATCH: Final = 64
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
+INTERRUPTED: Final = "interrupted"
 TIMED_OUT: Final = "the node did not register in time"
 
 
@@ -55,6 +56,19 @@ class Lease:
     ended_ns: int = NEVER
     node_row: int = -1
     end: str = ""
+
+
+class LaunchLimit(Protocol):
+    """A limit on the number of nodes of some groups."""
+
+    def room(self, now_ns: int) -> int:
+        """Return how many more nodes can be launched."""
+
+    def next_rise_ns(self, now_ns: int) -> int:
+        """Return when the limit may next rise."""
+
+    def add(self, leases: list[Lease], now_ns: int) -> None:
+        """Count these new launches."""
 
 
 class JoiningNode(NamedTuple):
@@ -143,6 +157,9 @@ class Cloud:
         self._order = 0
         # By group, the periods in which launches fail.
         self._rejections_ns: list[list[range]] = [[] for _ in groups]
+        # By group, its limits, and when those that last rejected a launch may rise.
+        self.limits: list[list[LaunchLimit]] = [[] for _ in groups]
+        self._limited_until_ns = np.zeros(len(groups), dtype=np.int64)
         self.price_steps: dict[int, PriceSteps] = {}
         self.leases: list[Lease] = []
         self._lease_by_node: dict[int, Lease] = {}
@@ -219,12 +236,13 @@ class Cloud:
 
     def try_launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Request nodes like `launch`, but do not report failures to the node autoscaler."""
-        leases = []
+        leases: list[Lease] = []
         is_rejected = any(now_ns in period for period in self._rejections_ns[group])
+        room = min((limit.room(now_ns) for limit in self.limits[group]), default=count)
         for _ in range(count):
             # A rejected launch also takes its draws, so that later launches get the same draws in any case.
             boot_ns, fails = self._samplers[group].take()
-            if fails or is_rejected:
+            if fails or is_rejected or len(leases) >= room:
                 continue
             lease = Lease(group, now_ns)
             leases.append(lease)
@@ -232,6 +250,11 @@ class Cloud:
             self._order += 1
             heapq.heappush(self._booting, (now_ns + boot_ns, self._order, lease))
             self._upcoming[group] += 1
+        for limit in self.limits[group]:
+            limit.add(leases, now_ns)
+        if room < count:
+            full = [limit for limit in self.limits[group] if not limit.room(now_ns)]
+            self._limited_until_ns[group] = max((limit.next_rise_ns(now_ns) for limit in full), default=now_ns)
         return leases
 
     def lose_zones(self, zones: Collection[str]) -> None:
@@ -246,21 +269,25 @@ class Cloud:
         failures = self._failures
         self._failures = []
         timed_out = [lease for _, _, lease in self._booting if lease.launched_ns < late_ns]
-        for lease in timed_out:
-            lease.ended_ns = now_ns
-            lease.end = TIMED_OUT
-            self._upcoming[lease.group] -= 1
         if timed_out:
-            self._booting = [
-                (join_ns, number, lease) for join_ns, number, lease in self._booting if lease.ended_ns == NEVER
-            ]
-            heapq.heapify(self._booting)
+            self.cancel(timed_out, now_ns, TIMED_OUT)
             counts = np.bincount([lease.group for lease in timed_out], minlength=len(self.groups))
             failures += [
                 LaunchFailure(int(group), int(counts[group]), TIMED_OUT, timed_out=True)
                 for group in np.flatnonzero(counts)
             ]
         return failures
+
+    def cancel(self, booting: list[Lease], now_ns: int, end: str) -> None:
+        """End the leases of nodes that have not joined yet."""
+        for lease in booting:
+            lease.ended_ns = now_ns
+            lease.end = end
+            self._upcoming[lease.group] -= 1
+        self._booting = [
+            (join_ns, number, lease) for join_ns, number, lease in self._booting if lease.ended_ns == NEVER
+        ]
+        heapq.heapify(self._booting)
 
     def next_failure_ns(self, after_ns: int) -> int:
         """Return the time until which `take_failures` returns nothing, given the launch timeout `after_ns`."""
@@ -289,12 +316,12 @@ class Cloud:
     def shortage_ends_ns(self, now_ns: int) -> Ints:
         """Return int64[G]: the latest end of the periods of failing launches that have begun, or 0."""
         begun = ([period.stop for period in periods if period.start <= now_ns] for periods in self._rejections_ns)
-        return np.array([max(ends_ns, default=0) for ends_ns in begun], dtype=np.int64)
+        return np.maximum([max(ends_ns, default=0) for ends_ns in begun], self._limited_until_ns)
 
     def reclaim(self, node_row: int, now_ns: int) -> None:
         """Stop billing for a node whose machine the provider has terminated. Its Node object remains."""
         if node_row in self._lease_by_node:
-            self._end_lease(node_row, now_ns, "interrupted")
+            self._end_lease(node_row, now_ns, INTERRUPTED)
 
     def update_prices(self, now_ns: int) -> None:
         """Give the groups their current prices from `price_steps`."""

@@ -1,4 +1,4 @@
-"""Applies the faults of a cloud provider to a run.
+"""Interrupts spot nodes.
 
 A spot node gets a warning, and its machine is terminated some time later. If its Node object still exists then, the
 control plane finds out as it does for any outage. Once the node is not ready, the cloud controller deletes the object,
@@ -6,7 +6,7 @@ and the garbage collector deletes its pods.
 """
 
 import heapq
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -21,14 +21,12 @@ from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.serial_numbers import serial_numbers
-from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.custom_controllers import ensure_components
-from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruptions, UnavailableOfferings
-from k8slab.simulation.health.fault_base import Fault, has_labels
+from k8slab.errors import UnknownName
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotFault, SpotInterruptions
 from k8slab.simulation.health.fault_times import DOWN, PERMANENT_NS, draw_poisson_times, fault_times
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.replacements import GroupReplacements, is_being_removed
-from k8slab.simulation.runtime.world import JoinWatcher, World
+from k8slab.simulation.runtime.world import World
 
 # The interval at which the cloud controller looks for unready nodes without a machine.
 _MONITOR_NS: Final = 5 * SECOND_NS
@@ -36,7 +34,7 @@ _UNREADY: Final = (NODE_STATES.index(NodeState.UNKNOWN), NODE_STATES.index(NodeS
 _HANDLER: Final = "termination-handler"
 
 
-class _Offering(NamedTuple):
+class Offering(NamedTuple):
     """An instance type in a zone. Both are "" if a node lacks the label."""
 
     instance_type: str
@@ -58,18 +56,6 @@ class _Step(NamedTuple):
     action: Callable[[int, int], None]
 
 
-def build_cloud_faults(world: World, faults: Sequence[Fault], autoscalers: Sequence[object]) -> None:
-    """Add the enabled faults of the cloud provider to a run that has its health controllers and its autoscalers."""
-    for fault in faults:
-        if isinstance(fault, UnavailableOfferings):
-            _reject_launches(world, fault)
-        elif isinstance(fault, SpotInterruptions):
-            interrupter = SpotInterrupter(world, fault, ensure_components(world, autoscalers).nodes)
-            interrupter.add_nodes(np.flatnonzero(world.state.node_alive), 0)
-            world.on_join.append(JoinWatcher(interrupter.add_nodes, interrupter.warning_ns))
-            world.calendar.add(interrupter)
-
-
 def _ensure_replacements(world: World, nodes: NodeManager) -> GroupReplacements | None:
     """Return the controller that all faults share, or None if the run has no node groups that replace nodes."""
     cloud = world.parts.cloud
@@ -83,42 +69,27 @@ def _ensure_replacements(world: World, nodes: NodeManager) -> GroupReplacements 
     return replacements
 
 
-def _reject_launches(world: World, fault: UnavailableOfferings) -> None:
-    cloud = world.parts.cloud
-    if cloud is None:
-        raise InputError(f"fault {fault.name!r}: the run launches no nodes; expected a node autoscaler")
-    selected = [has_labels(group.node_labels(), fault.nodes) for group in cloud.node_groups]
-    if not any(selected):
-        raise InputError(f"{fault.where('nodes')}: no node group or pool has the labels {dict(fault.nodes)}")
-    start_ns = fault.ns("at", least_ns=0)
-    for group in np.flatnonzero(selected).tolist():
-        cloud.reject_launches(group, start_ns, start_ns + fault.ns("duration"))
-
-
-def spot_offerings(world: World, fault: SpotInterruptions) -> set[_Offering]:
+def spot_offerings(world: World, fault: SpotFault) -> set[Offering]:
     """Return the types and zones of the nodes that the fault can reclaim, including nodes that may be launched."""
     state = world.state
     cloud = world.parts.cloud
     labels = [state.node_labels(row) for row in range(len(world.cluster))]
     labels += [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
-    return {_offering(node_labels) for node_labels in labels if fault.reclaims(node_labels)}
+    return {offering_of(node_labels) for node_labels in labels if fault.reclaims(node_labels)}
 
 
-def _offering(labels: Mapping[str, str]) -> _Offering:
-    return _Offering(labels.get(TYPE_LABEL, ""), labels.get(ZONE, ""))
+def offering_of(labels: Mapping[str, str]) -> Offering:
+    return Offering(labels.get(TYPE_LABEL, ""), labels.get(ZONE, ""))
 
 
 class SpotInterrupter:
-    """Warns of the interruptions of one `SpotInterruptions`, and terminates the nodes.
-
-    Each node and each offering has its own random stream, so that two runs with the same seed are comparable.
-    """
+    """Warns the nodes that a subclass chooses for one fault, and terminates them."""
 
     rank: int = Rank.FAULTS
     watches_pods = False
     watches_nodes = False
 
-    def __init__(self, world: World, fault: SpotInterruptions, nodes: NodeManager) -> None:
+    def __init__(self, world: World, fault: SpotFault, nodes: NodeManager) -> None:
         self.name = f"spot-interruptions/{fault.name}"
         self._world = world
         self._fault = fault
@@ -127,44 +98,6 @@ class SpotInterrupter:
         self._replacements = _ensure_replacements(world, nodes)
         self._steps: list[_Step] = []
         self._sequence = serial_numbers()
-        # With `together`, the times of the events that can interrupt the nodes of each offering, drawn on first use.
-        self._events_ns: dict[_Offering, Ints] = {}
-        # A key of `rates` is an instance type, a zone, or "type/zone".
-        known = {name for offering in spot_offerings(world, fault) for name in (*offering, "/".join(offering))}
-        unknown = fault.rates.keys() - known
-        if unknown:
-            key = next(iter(unknown))
-            raise UnknownName("spot instance type or zone", key, known, f"In {fault.where('rates')}.")
-
-    def add_nodes(self, node_rows: Ints, joined_ns: int) -> None:
-        """Draw the interruptions of nodes that join at this time."""
-        state = self._world.state
-        for row in node_rows.tolist():
-            at_ns = self.warning_ns(row, state.node_name(row), state.node_labels(row), joined_ns)
-            if at_ns < NEVER:
-                self._schedule(at_ns, row, self._warn)
-
-    def warning_ns(self, row: int, name: str, labels: Mapping[str, str], joined_ns: int) -> int:
-        """Return when a node that joins at this time gets its warning, or NEVER."""
-        fault = self._fault
-        world = self._world
-        offering = _offering(labels)
-        per_ns = fault.rate_of(*offering) / HOUR_NS
-        if not (per_ns and fault.reclaims(labels)):
-            return NEVER
-        rng = world.streams.generator(f"faults/{fault.name}/{name}")
-        if not fault.together:
-            at_ns = joined_ns + rng.exponential(1 / per_ns)
-            return int(at_ns) if at_ns < world.until_ns else NEVER
-        # An event takes each node with the probability `together`, so events must be that much more frequent.
-        if offering not in self._events_ns:
-            shared = world.streams.generator(f"faults/{fault.name}/{offering.instance_type}/{offering.zone}")
-            self._events_ns[offering] = draw_poisson_times(per_ns / fault.together, world.until_ns, shared)
-        events_ns = self._events_ns[offering]
-        # Draw how many events the node survives. It is interrupted by the next event after those since it joined.
-        survived = int(rng.geometric(fault.together)) - 1
-        event = int(np.searchsorted(events_ns, joined_ns, side="right")) + survived
-        return int(events_ns[event]) if event < len(events_ns) else NEVER
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._steps[0].at_ns if self._steps else None
@@ -181,9 +114,12 @@ class SpotInterrupter:
         heapq.heappush(self._steps, _Step(at_ns, next(self._sequence), node_row, action))
 
     def _warn(self, node_row: int, now_ns: int) -> None:
+        if node_row in self._nodes.interrupted:  # Another fault came first.
+            return
         fault = self._fault
         world = self._world
         end_ns = now_ns + fault.ns("warning", least_ns=0)
+        self._nodes.interrupted[node_row] = end_ns
         self._schedule(end_ns, node_row, self._terminate)
         world.sink.emit(
             "faults",
@@ -195,9 +131,7 @@ class SpotInterrupter:
             detail=SPOT_WARNING,
         )
         groups = self._groups_like(node_row)
-        if world.parts.cloud is not None and (unavailable_ns := fault.ns("unavailable", least_ns=0)):
-            for group in groups:
-                world.parts.cloud.reject_launches(group, now_ns, now_ns + unavailable_ns)
+        self._on_warning(groups, now_ns)
         # Karpenter handles the warnings of only its own nodes.
         if self._karpenter is not None and self._nodes.group_of()[node_row] >= 0:
             self._karpenter.interrupt(node_row, groups, now_ns)
@@ -205,15 +139,18 @@ class SpotInterrupter:
             assert world.parts.evictor is not None
             world.parts.evictor.drain(node_row, SPOT_WARNING, now_ns, owner=_HANDLER)
 
+    def _on_warning(self, groups: list[int], now_ns: int) -> None:
+        """React to the warning of a node, given the groups that launch such nodes."""
+
     def _groups_like(self, node_row: int) -> list[int]:
         """Return the node groups that launch spot nodes of the same type in the same zone."""
         cloud = self._world.parts.cloud
-        offering = _offering(self._world.state.node_labels(node_row))
+        offering = offering_of(self._world.state.node_labels(node_row))
         labels = [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
         return [
             number
             for number, group_labels in enumerate(labels)
-            if _offering(group_labels) == offering and self._fault.reclaims(group_labels)
+            if offering_of(group_labels) == offering and self._fault.reclaims(group_labels)
         ]
 
     def _terminate(self, node_row: int, now_ns: int) -> None:
@@ -236,3 +173,59 @@ class SpotInterrupter:
         group = int(self._nodes.group_of()[node_row])
         if self._replacements is not None and group >= 0 and was_wanted:
             self._replacements.replace(group, now_ns)
+
+
+class RandomInterrupter(SpotInterrupter):
+    """Draws the interruptions of one `SpotInterruptions`.
+
+    Each node and each offering has its own random stream, so that two runs with the same seed are comparable.
+    """
+
+    _fault: SpotInterruptions
+
+    def __init__(self, world: World, fault: SpotInterruptions, nodes: NodeManager) -> None:
+        super().__init__(world, fault, nodes)
+        # With `together`, the times of the events that can interrupt the nodes of each offering, drawn on first use.
+        self._events_ns: dict[Offering, Ints] = {}
+        # A key of `rates` is an instance type, a zone, or "type/zone".
+        known = {name for offering in spot_offerings(world, fault) for name in (*offering, "/".join(offering))}
+        unknown = fault.rates.keys() - known
+        if unknown:
+            key = next(iter(unknown))
+            raise UnknownName("spot instance type or zone", key, known, f"In {fault.where('rates')}.")
+
+    def add_nodes(self, node_rows: Ints, joined_ns: int) -> None:
+        """Draw the interruptions of nodes that join at this time."""
+        state = self._world.state
+        for row in node_rows.tolist():
+            at_ns = self.warning_ns(row, state.node_name(row), state.node_labels(row), joined_ns)
+            if at_ns < NEVER:
+                self._schedule(at_ns, row, self._warn)
+
+    def warning_ns(self, row: int, name: str, labels: Mapping[str, str], joined_ns: int) -> int:
+        """Return when a node that joins at this time gets its warning, or NEVER."""
+        fault = self._fault
+        world = self._world
+        offering = offering_of(labels)
+        per_ns = fault.rate_of(*offering) / HOUR_NS
+        if not (per_ns and fault.reclaims(labels)):
+            return NEVER
+        rng = world.streams.generator(f"faults/{fault.name}/{name}")
+        if not fault.together:
+            at_ns = joined_ns + rng.exponential(1 / per_ns)
+            return int(at_ns) if at_ns < world.until_ns else NEVER
+        # An event takes each node with the probability `together`, so events must be that much more frequent.
+        if offering not in self._events_ns:
+            shared = world.streams.generator(f"faults/{fault.name}/{offering.instance_type}/{offering.zone}")
+            self._events_ns[offering] = draw_poisson_times(per_ns / fault.together, world.until_ns, shared)
+        events_ns = self._events_ns[offering]
+        # Draw how many events the node survives. It is interrupted by the next event after those since it joined.
+        survived = int(rng.geometric(fault.together)) - 1
+        event = int(np.searchsorted(events_ns, joined_ns, side="right")) + survived
+        return int(events_ns[event]) if event < len(events_ns) else NEVER
+
+    def _on_warning(self, groups: list[int], now_ns: int) -> None:
+        cloud = self._world.parts.cloud
+        if cloud is not None and (unavailable_ns := self._fault.ns("unavailable", least_ns=0)):
+            for group in groups:
+                cloud.reject_launches(group, now_ns, now_ns + unavailable_ns)

@@ -10,7 +10,7 @@ from k8slab import simulation as sim
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.experiments.runtime.scenario import parse_scenario
-from k8slab.simulation.node_autoscaling.interruptions import SpotInterrupter
+from k8slab.simulation.node_autoscaling.interruptions import RandomInterrupter
 from k8slab.simulation.runtime.assembly import assemble
 from tests.support.simulation.jobs import job, trace
 
@@ -30,7 +30,7 @@ def first_node_is_warned(monkeypatch):
     def warning_ns(self, row, name, labels, joined_ns):
         return NEVER if row else WARNED_S * 10**9
 
-    monkeypatch.setattr(SpotInterrupter, "warning_ns", warning_ns)
+    monkeypatch.setattr(RandomInterrupter, "warning_ns", warning_ns)
 
 
 def groups(spot=1, **options):
@@ -231,7 +231,7 @@ def warnings_h(fault, *, nodes=400, hours=1000):
     """Return the hour of the warning of each of so many spot nodes in zone a, and in zone b."""
     both = [sim.NodeGroup(name=zone, instance_type=SPOT, initial=1, zone=zone) for zone in "ab"]
     world = assemble(k8slab.Simulation(sim.cluster_of(both), WEB, faults=[fault]), hours * HOUR_NS)
-    interrupter = world.find_controller(SpotInterrupter)
+    interrupter = world.find_controller(RandomInterrupter)
     return [
         np.array([interrupter.warning_ns(0, f"n{k}", group.node_labels(), HOUR_NS) for k in range(nodes)]) / HOUR_NS
         for group in both
