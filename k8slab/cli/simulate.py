@@ -57,7 +57,6 @@ from k8slab.cli.remedies import (
 from k8slab.cli.simulation_input import load_simulation
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted
-from k8slab.files.csv_writer import csv_text
 lazy from k8slab.experiments.explain.remedies.result import Remedies
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
 lazy from k8slab.experiments.runtime.report import render
@@ -69,6 +68,7 @@ lazy from k8slab.policies.python_file import load_policy
 lazy from k8slab.policies.routing import scheduler_names
 
 _DIFFERENCES: Final = "differences.csv"
+_COMPARISON_FILES: Final = (_DIFFERENCES, "runs.csv", "pod_pairs.csv")
 
 
 def simulate_command(
@@ -156,6 +156,8 @@ def simulate_command(
       pods.csv ...      tables of pods, nodes, events and time series
       summary.csv       one row per metric
       differences.csv   paired differences, with --against
+      runs.csv          metrics by policy and seed, with --against
+      pod_pairs.csv     each pod under both policies, with --against
       remedies.csv      tested changes and the wait they remove, with --remedies
       manifest.json     versions, inputs and seed
       result.json       format version and checksums, for k8slab.load()
@@ -190,7 +192,7 @@ def simulate_command(
     names = simulation_files(loaded.simulation.manifest(), suffix)
     optional_files += explorer_files(explore)
     if against is not None:
-        optional_files.append(_DIFFERENCES)
+        optional_files += _COMPARISON_FILES
     with (
         EarlyAnswer(as_json=as_json) as early,
         result_folder(out, [*names, *optional_files], no_report=no_report) as output,
@@ -199,7 +201,7 @@ def simulate_command(
             run = loaded.simulation.run(loaded.until)
         files = run.write_tables(output, suffix=suffix)
         with saved_on_interrupt(output, "the tables of the finished run", [*optional_files, *report_files(no_report)]):
-            other = None if second is None else _write_differences(run, second, output, files, seeds, workers)
+            other = None if second is None else _write_comparison(run, second, output, files, seeds, workers)
             tested = write_remedies(run, output, files, max_runs, workers) if remedies else None
             early.show(_print_summary, run, other, tested)
             with report_spinner():
@@ -214,19 +216,20 @@ def simulate_command(
         show_paths(files.get("report"), files.get("explorer"))
 
 
-def _write_differences(
+def _write_comparison(
     run: Run, policy: Policy, output: OutputFolder, files: dict[str, Path], seeds: int, workers: int | None
 ) -> Counterfactual:
-    """Compare with a second policy, and add the table to the folder and to `files`. Ctrl-C keeps the finished pairs."""
+    """Compare with a second policy, and add the result to the folder and `files`. Ctrl-C keeps the finished pairs."""
     try:
         other = run.counterfactual(policy=policy, seeds=seeds, workers=workers)
     except Interrupted as error:
         # During the first pair, `partial` is the unfinished run.
         if isinstance(error.partial, Counterfactual):
-            output.write_text(_DIFFERENCES, csv_text(error.partial.frame))
+            error.partial._first_difference = None  # Finding it would keep the user waiting.
+            error.partial._write_beside_base(output)
             print_message(f"{_DIFFERENCES} has only {len(error.partial.pairs):,} of the {seeds:,} pairs of runs")
         raise
-    files["differences"] = output.write_text(_DIFFERENCES, csv_text(other.frame))
+    files |= other._write_beside_base(output)
     return other
 
 

@@ -44,7 +44,7 @@ def recommendations(run: RunRecord, workload: str | None = None) -> Figure:
     frame = recommendations_of(run)
     if frame is None:
         raise InputError(
-            "the run has no vertical autoscaler, or an earlier release saved it. Pass a VerticalAutoscaler to "
+            "the run has no recommendations of a vertical autoscaler. Pass a VerticalAutoscaler to "
             "Simulation(autoscalers=[...]) and run that"
         )
     if frame.empty:

@@ -32,7 +32,7 @@ class Resampling(NamedTuple):
     block_ns : the length of a block
     blocks   : the number of blocks in the trace
     notices  : the warnings about the samples
-    own      : each queue's run on the trace itself; None after an interruption, and in the results of release 0.3.0
+    own      : each queue's run on the trace itself; None after an interruption
     """
 
     trace: str

@@ -8,6 +8,7 @@ lazy import matplotlib.pyplot as plt
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
+from k8slab._results import NotSaved
 from k8slab.analysis import style
 from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.plotting.plot_names import lines_needed, wrap_name
@@ -164,7 +165,7 @@ def timeline(result: Backtest, column: str = "replicas", ax: Axes | None = None)
     if column not in _CURVES:
         raise UnknownName("column", column, _CURVES)
     if result.built_timeline is None:
-        raise InputError("this backtest has no timeline, which releases before 0.8.0 did not keep. Run it again")
+        raise NotSaved("this backtest has no timeline. Run it again")
     ax = style.new_axes(ax, 9.0, 3.8)
     until_s = result.until_ns / SECOND_NS
     unit = time_unit(until_s)

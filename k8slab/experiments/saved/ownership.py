@@ -51,7 +51,7 @@ _OF_TRIALS: Final = ("runs.csv", "summary.csv", "differences.csv")
 _TABLES: Final = {
     "comparison": (*_OF_TRIALS, "curves.csv", ARCHIVE),
     "sweep": (*_OF_TRIALS, "failures.csv"),
-    "replay": (*_OF_TRIALS, "jobs.csv", "pod_intervals.csv", "wait_causes.csv", "longest_waits.csv"),
+    "replay": (*_OF_TRIALS, "jobs.csv", "pod_intervals.csv", "wait_causes.csv", "longest_waits.csv", ARCHIVE),
     "suite": ("runs.csv", "summary.csv", "by_input.csv", "profile.csv"),
     "reproduction": ("results.csv", "curves.csv", "failures.csv", "differences.csv"),
 }

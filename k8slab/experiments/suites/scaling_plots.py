@@ -2,10 +2,11 @@
 
 from matplotlib.axes import Axes
 
+from k8slab._results import NotSaved
 from k8slab.analysis import style
 from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import UnknownName
 from k8slab.experiments.suites.plots import SuitePlots
 from k8slab.experiments.suites.text import worst_row
 from k8slab.units import counted
@@ -71,7 +72,7 @@ class SuiteBacktestPlots(SuitePlots):
         """
         result = self._result
         if result._curves is None:
-            raise InputError("this result has no replicas over time, as those of earlier releases; run backtest again")
+            raise NotSaved("this result has no replicas over time; run backtest again")
         load = worst_row(result, result.subject).input if load is None else load
         if load not in result.inputs:
             raise UnknownName("input", load, result.inputs)

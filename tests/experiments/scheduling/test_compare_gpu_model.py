@@ -1,12 +1,15 @@
 """The GPU model in comparisons, manifests, reports and the command line."""
 
+import hashlib
 from dataclasses import replace
 
 import pytest
 from typer.testing import CliRunner
 
 import k8slab
+from k8slab.analysis.frames.added_metrics import ADDED_METRICS
 from k8slab.cli import app
+from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS
 from k8slab.policies.plugins import GpuDevices
 
 # Two GPUs hold 1,800 milli-GPUs as a pool, but only one share of 600 each.
@@ -60,5 +63,9 @@ def test_manifest_of_an_uncompiled_device_filter_reruns_without_a_warning():
     cluster, workload = k8slab.datasets.openb()
     result = k8slab.compare(cluster, workload, k8slab.policy("first-fit").with_filter(GpuDevices()), [0])
     stored = replace(result, frame=result.frame.assign(path="stepwise"))
-    assert stored.content_hash() != result.content_hash()
-    assert k8slab.rerun(stored.manifest(), cluster, workload).content_hash() == result.content_hash()
+    assert stored.content_hash() == result.content_hash()
+    # The first version of the hash covered the path.
+    runs = stored.frame.drop(columns=[*CONSOLIDATION_METRICS, *ADDED_METRICS], errors="ignore")
+    text = "".join(table.to_csv(index=False, lineterminator="\n") for table in (runs, stored.curves))
+    manifest = stored.manifest() | {"result": {"sha256": hashlib.sha256(text.encode()).hexdigest(), "runs": 1}}
+    assert k8slab.rerun(manifest, cluster, workload).content_hash() == result.content_hash()
