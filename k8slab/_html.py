@@ -8,14 +8,17 @@ from k8slab._typography import typeset_html
 
 
 def without_math[**P](render: Callable[P, str]) -> Callable[P, str]:
-    """Typeset the HTML that a function returns, and keep a notebook from reading formulas between its dollar signs."""
+    """Typeset the HTML that a function returns, and keep a notebook from reading formulas between its dollar signs.
+
+    The `_users_names` of the first argument stay as they are.
+    """
 
     @wraps(render)
     def marked(*args: P.args, **keywords: P.kwargs) -> str:
         html = render(*args, **keywords)
         if not html:  # pandas returns None if its HTML display is turned off.
             return html
-        html = typeset_html(html)
+        html = typeset_html(html, getattr(args[0], "_users_names", ()) if args else ())
         return f'<div class="tex2jax_ignore mathjax_ignore">{html}</div>' if "$" in html else html
 
     return marked

@@ -1,16 +1,25 @@
 """Typographic symbols for HTML, LaTeX and plots. Plain text is written in ASCII, which every stream can print."""
 
 import re
+from collections.abc import Iterable
+from html import escape
 from typing import Final
 
-# A symbol is recognized only as a word of its own beside a number, so names such as "node-1" and "8xA100" stay.
+# The words that stand beside a number in k8slab's sentences. After any other word, a number may be part of a name.
+_PROSE_WORDS: Final = (
+    "about|after|against|and|are|at|before|between|by|every|for|from|in|is|later|least|mean|most|of|on|or|over|per|than|"
+    "to|took|under|was|were|with|within"
+)
+# What precedes one of k8slab's numbers. The look-behinds leave the arguments in a call such as `f(-1)` or
+# `f({"a": -1})`, which readers may copy.
+_OPENING: Final = rf"(?P<opening>^\s*|\n\s*|(?<!\w)\(|(?<![\"'])[,:;.=%)] |(?<!\S)(?i:{_PROSE_WORDS}|[\d,.]+) )"
+# A symbol is recognized only as a word of its own beside such a number, so "node-1", "tier -1" and "2 x 4 GPUs" stay.
 _RULES: Final = (
-    # The look-behinds leave the arguments in a call such as `f(-1)` or `f({"a": -1})`, which readers may copy.
-    (r"(?<![^\s(])(?<!\w\()(?<![\"']: )-(?=\d)", "−"),
+    (rf"{_OPENING}-(?=\d)", r"\g<opening>−"),
     (r"(?<!\S)\+/-(?= \d)", "±"),
-    (r"(?<=\w )x(?= \d)", "×"),
+    (r"(?<=\w )x(?= [\d,.]+ (?:/|seeds?\b))", "×"),
     (r"(?<=\bp )(?:<|&lt;)=(?= \d)", "≤"),
-    (r"(?<=\d )us(?![\w-])", "µs"),
+    (rf"{_OPENING}(?P<number>[+−]?[\d,.]+ )us(?![\w-]| (?!{_PROSE_WORDS})[A-Za-z])", r"\g<opening>\g<number>µs"),
     (r"(?<!\S)\(\*\)(?![^\s,.])", "†"),
     (r"(?<=Dolan and )More\b", "Moré"),
 )
@@ -35,9 +44,22 @@ def typeset_flowing(text: str) -> str:
     return _BEFORE_UNIT.sub("\\1\u00a0", typeset(text))
 
 
-def typeset_html(html: str) -> str:
-    """Typeset the text of a page or fragment, except for its code, scripts and styles."""
-    return _HTML_PART.sub(lambda part: typeset_flowing(part[0]) if part["text"] else part[0], html)
+def typeset_html(html: str, names: Iterable[object] = ()) -> str:
+    """Typeset the text of a page or fragment, except for its code, scripts and styles, and the user's `names`.
+
+    >>> typeset_html("<td>new (*)</td><td>old (*)</td>", ["new (*)", -1])
+    '<td>new (*)</td><td>old †</td>'
+    """
+    at_risk = {escape(name, quote=False) for name in names if isinstance(name, str) and typeset(name) != name}
+    spellings = "|".join(map(re.escape, sorted(at_risk, key=len, reverse=True))) or "(?!)"
+    around_names = re.compile(rf"(?<![\w.])({spellings})(?!\w|\.\d)")
+
+    def typeset_text(text: str) -> str:
+        parts = around_names.split(text)
+        parts[::2] = map(typeset_flowing, parts[::2])
+        return "".join(parts)
+
+    return _HTML_PART.sub(lambda part: typeset_text(part[0]) if part["text"] else part[0], html)
 
 
 def plain_sentence(text: str) -> str:

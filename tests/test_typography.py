@@ -28,6 +28,23 @@ def test_names_and_code_stay(text):
     assert typeset(text) == text
 
 
+@pytest.mark.parametrize("name", ["tier -1", "burst -5%", "2 x 4 GPUs", "rack x 2", "east 2 us", "5 us pool"])
+def test_name_with_a_number_stays_in_a_sentence(name):
+    assert typeset(f"{name} differs from {name} by -3, or 5 us.") == f"{name} differs from {name} by −3, or 5 µs."
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+def test_report_names_every_variant_as_the_user_wrote_it():
+    names = ["-1 first", "new (*)", "2 us", "a +/- 1", "plain"]
+    result = k8slab.sweep(lambda rule, seed: {"gain": -len(rule)}, {"rule": names}, seeds=2, workers=1, progress=False)
+    report = result._report_html()
+    assert f"Gain by rule ({', '.join(names)})</h1>" in report
+    for html in report, result._repr_html_():
+        assert "−7" in html
+        assert not any(changed in html for changed in ("−1 first", "new †", "µs", "a ± 1"))
+
+
 def test_html_keeps_its_tags_code_and_scripts():
     kept = '<svg viewBox="0 -1 2 2"></svg><pre><code>a = -1</code></pre><script>b = 1 -2</script>'
     assert typeset_html(f"{kept}<p>-1.5 % at p &lt;= 0.05</p>") == f"{kept}<p>−1.5\u00a0% at p ≤ 0.05</p>"

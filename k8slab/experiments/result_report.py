@@ -73,6 +73,7 @@ def page(
         methods=methods or result.methods(),
         manifest=manifest,
         plot_call="plot()",
+        names=result._users_names,
     )
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from importlib.resources import files
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import jinja2
 import matplotlib as mpl
@@ -49,10 +49,10 @@ _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 class _Typeset(jinja2.Template):
-    """A template whose output has typographic symbols."""
+    """A template whose output has typographic symbols, except in the values `title` and `names`."""
 
     def render(self, *args: Any, **values: Any) -> str:
-        return typeset_html(super().render(*args, **values))
+        return typeset_html(super().render(*args, **values), [values.get("title"), *values.get("names", ())])
 
 
 @dataclass(frozen=True)
@@ -65,6 +65,20 @@ class Cell:
 
     def __str__(self) -> str:
         return self.text
+
+
+class Verdict(NamedTuple):
+    """The box at the top of a what-if report.
+
+    kind     : "safe", "unsafe" or "not evaluated", which selects the color and the symbol
+    remedies : pairs of a problem and its remedy
+    omitted  : the number of further problems, which the section Findings has
+    """
+
+    kind: str
+    headline: str
+    remedies: Sequence[tuple[str, str]] = ()
+    omitted: int = 0
 
 
 def report_page(
@@ -80,9 +94,10 @@ def report_page(
     manifest: Mapping[str, Any] | None = None,
     version: str = __version__,
     plot_call: str = "",
-    verdict: str = "",
+    verdict: Verdict | None = None,
     scope: str = "",
     points: Sequence[str] = (),
+    names: Sequence[object] = (),
 ) -> str:
     """Return a report as self-contained HTML. The output is deterministic.
 
@@ -90,7 +105,8 @@ def report_page(
     methods     : the methods paragraph. With it, no part repeats a caveat of the answer or of the notices
     version     : the release that made the result, unless there is a `manifest`
     plot_call   : the call that draws the figure for a paper, if `load` can open the result
-    verdict, scope, points : a line above the answer, a note below it, and a list after that
+    verdict, scope, points : a box above the answer, a note below it, and a list after that
+    names       : the user's names, which get no typographic symbols
     """
     texts = list(dict.fromkeys(map(str, notices)))
     last = []
@@ -113,6 +129,7 @@ def report_page(
         verdict=verdict,
         scope=scope,
         points=points,
+        names=names,
     )
 
 

@@ -8,6 +8,7 @@ from k8slab.analysis.reports.page import Section, embed_plot, section
 from k8slab.experiments.result_report import page
 from k8slab.experiments.suites import text
 from k8slab.experiments.suites.scaling_plots import SuiteBacktestPlots
+from k8slab.units import joined
 lazy from k8slab.experiments.suites.result import SuiteComparison
 
 
@@ -35,11 +36,10 @@ def render(result: SuiteComparison, methods: str, has_replicas: bool) -> str:
         ("Seeds", seeds_text(result.seeds)),
     ]
     if isinstance(plots, SuiteBacktestPlots):
-        title = f"Autoscalers on the suite {suite['name']}"
         lead = embed_plot(plots.pareto, 4.2, "The replica-hours and the unserved load of each autoscaler")
     else:
-        title = f"Policies on the suite {suite['name']}"
         lead = embed_plot(plots.profile, 4.2, "The performance profile of each policy")
+    title = f"{joined(result.policies)} on the suite {suite['name']}"
     return page(result, title, lead, facts, sections, result.notices, methods=methods)
 
 

@@ -416,7 +416,7 @@ def _label_points(ax: Axes, curve: pd.DataFrame, color: str, span: Floats, *, on
         # Nearby points of the same setting share a label.
         earlier = [other.xy for other in ax.texts if isinstance(other, Annotation) and other.get_text() == text]
         if not any(np.allclose(point, other, rtol=0, atol=_NEARBY_SHARE * span) for other in earlier):
-            style.annotate(ax, text, point, (4, 4), size=8, color=color, va="baseline")
+            style.label_point(ax, text, point, color)
 
 
 def _label_missing_runs(ax: Axes, section: _Section, positions: Floats) -> None:
@@ -427,7 +427,7 @@ def _label_missing_runs(ax: Axes, section: _Section, positions: Floats) -> None:
         if text := section.runs_text(row, column):
             shift = 0.0 if _is_numeric(section.x_labels) else _shift(row, len(section.row_labels))
             point = positions[column] + shift, mean
-            style.annotate(ax, text, point, (0, 8), size=8, ha="center", color=style.color(row), va="baseline")
+            style.label_point(ax, text, point, style.color(row))
 
 
 def _shift(row: Any, rows: int) -> Any:

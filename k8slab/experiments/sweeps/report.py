@@ -1,6 +1,7 @@
 """The report of a sweep, a self-contained HTML file."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import starmap
 from typing import Any, Final
 
 import pandas as pd
@@ -9,7 +10,7 @@ from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.trials.guardrails import with_guardrails
-from k8slab.analysis.trials.labels import label_text
+from k8slab.analysis.trials.labels import Label, label_text
 from k8slab.analysis.trials.question import question_of
 from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
 from k8slab.experiments.result_report import differences_sections, means_section, page
@@ -18,6 +19,8 @@ from k8slab.units import counted, joined
 lazy from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_FAILURES: Final = 20
+
+_MAX_NUMBERS_IN_TITLE: Final = 4
 
 
 def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
@@ -53,8 +56,16 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     facts = [(name, f"{len(items):,}") for name, items in counts.items()]
     title = _title(sweep, shown[0]) if shown else sweep.name
     title = joined([title, *map(sweep.heading, stated[1:])])
-    title += f"{',' if stated[1:] else ''} by {joined(sweep.grid)}" if sweep.grid else ""
+    title += f"{',' if stated[1:] else ''} by {joined(starmap(_with_values, sweep.grid.items()))}" if sweep.grid else ""
     return page(sweep, title, lead, facts, sections)
+
+
+def _with_values(parameter: str, labels: Sequence[Label]) -> str:
+    """Return a parameter with its values, or with the range of many numbers."""
+    numbers = [label for label in labels if isinstance(label, int | float)]
+    if len(numbers) == len(labels) > _MAX_NUMBERS_IN_TITLE:
+        return f"{parameter} ({label_text(min(numbers))} to {label_text(max(numbers))})"
+    return f"{parameter} ({', '.join(map(label_text, labels))})"
 
 
 def _tradeoff(sweep: Sweep, x: str, y: str) -> dict[str, str] | None:

@@ -65,8 +65,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
 
 def _title(comparison: Comparison) -> str:
-    names = [policy.name for policy in comparison.policies]
-    subject = joined(names) if len(names) <= 3 else f"{len(names)} scheduling policies"
+    subject = joined([policy.name for policy in comparison.policies])
     return f"{subject} on {counted(len(comparison.cluster), 'node')} and {counted(len(comparison.workload), 'pod')}"
 
 

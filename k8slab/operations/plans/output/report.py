@@ -4,7 +4,7 @@ from functools import partial
 from typing import Any, Final
 
 from k8slab.analysis.reports.page import embed_plot, list_sections, notice_sections, report_page, section, template
-from k8slab.operations.what_if.output.report import assumptions_section, page_content, table_macros
+from k8slab.operations.what_if.output.report import assumptions_section, page_content, table_macros, verdict_box
 lazy from k8slab.operations.plans.answers import Plan
 lazy from k8slab.operations.plans.output.plots import HEIGHT
 
@@ -38,7 +38,16 @@ def render(plan: Plan) -> str:
         assumptions_section(plan, assumptions, settings),
     ]
     version = plan.inputs["versions"]["k8slab"]
-    return report_page("plan", plan.question, plan.text, sections, lead=lead, version=version, points=content["points"])
+    return report_page(
+        "plan",
+        plan.question,
+        plan.text,
+        sections,
+        lead=lead,
+        version=version,
+        verdict=verdict_box(plan, ()),
+        points=content["points"],
+    )
 
 
 def notebook_view(plan: Plan) -> str:

@@ -9,6 +9,7 @@ import pandas as pd
 from k8slab.analysis.reports.page import (
     Cell,
     Section,
+    Verdict,
     embed_plot,
     list_sections,
     notice_sections,
@@ -17,13 +18,16 @@ from k8slab.analysis.reports.page import (
     template,
 )
 from k8slab.operations.what_if.output import text
-lazy from k8slab.operations.what_if.answers import Answer
+lazy from k8slab.operations.what_if.answers import Answer, ChangeAnswer
+lazy from k8slab.operations.what_if.losses import LossAnswer
 lazy from k8slab.operations.what_if.output.lead import lead_figure
 lazy from k8slab.operations.what_if.output.plots import plot_height, plot_zones
 
 _MAX_ROWS: Final = 2000
 _MAX_NOTEBOOK_ROWS: Final = 50
 _MAX_FINDING_LINES: Final = 50
+# This many remedies fit the first screen of a report.
+_MAX_REMEDIES: Final = 3
 # A notebook folds the findings after this many causes, and shortens the list of workloads of each.
 _MAX_NOTEBOOK_CAUSES: Final = 4
 # The figures of a summary that are shown even if they are 0.
@@ -48,13 +52,12 @@ def render(answer: Answer) -> str:
     counts = {name: value for name, value in answer.summary.items() if isinstance(value, int)}
     facts = [(name.replace("_", " "), f"{count:,}") for name, count in counts.items() if count or name in _MAIN_COUNTS]
     content = page_content(answer)
-    accept = f"To let it pass after a review, add --accept {','.join(answer.accept_to_pass)}."
     capacity = "Only schedulable nodes count. Percentages are the requested share of the allocatable amount."
     follows = f", which follows {answer.inputs['policy_follows']}" if "policy_follows" in answer.inputs else ""
     settings = {"policy": f"{answer.inputs['policy']}{follows}", "seed": answer.inputs["seed"]}
     sections = [
         *_finding_sections(content["findings"]),
-        *list_sections("Refused or not evaluated", answer.unevaluated, note=accept if answer.accept_to_pass else ""),
+        *list_sections("Refused or not evaluated", answer.unevaluated, note=_accept_advice(answer)),
         *list_sections("Notices that could change the verdict", content["caveats"]),
         section("Details", html=table_macros().folded_sections(content["sections"])),
         *([section("Capacity", capacity, figures=figures)] if figures else []),
@@ -69,9 +72,34 @@ def render(answer: Answer) -> str:
         lead=lead,
         facts=facts,
         version=answer.inputs["versions"]["k8slab"],
-        verdict=answer.headline,
+        verdict=verdict_box(answer, content["findings"]),
         scope=answer.scope,
     )
+
+
+def verdict_box(answer: Answer, findings: Sequence[text.FindingGroup]) -> Verdict | None:
+    """Return the verdict, with the remedies of the first failing findings."""
+    if not (kind := _shown_verdict(answer)):
+        return None
+    failing = [group for group in findings if group.fails and group.remedy]
+    remedies = [(_first_line(group.lines), group.remedy) for group in failing[:_MAX_REMEDIES]]
+    if answer.accept_to_pass:
+        remedies.append((str(answer.unevaluated[0]), _accept_advice(answer)))
+    return Verdict(kind, answer.headline, remedies, omitted=len(failing[_MAX_REMEDIES:]))
+
+
+def _shown_verdict(answer: Answer) -> str:
+    """Return the verdict, or "" for a count or a plan that is ok. "Safe" would say nothing about them."""
+    return answer.verdict if not answer.ok or isinstance(answer, ChangeAnswer | LossAnswer) else ""
+
+
+def _first_line(lines: Sequence[str]) -> str:
+    return lines[0] if len(lines) == 1 else f"{lines[0]}, and {len(lines) - 1:,} more"
+
+
+def _accept_advice(answer: Answer) -> str:
+    objects = ",".join(answer.accept_to_pass)
+    return f"To let it pass after a review, add --accept {objects}." if objects else ""
 
 
 def table_macros() -> Any:
@@ -108,6 +136,7 @@ def page_content(answer: Answer, max_rows: int = _MAX_ROWS) -> dict[str, Any]:
     """Return the parts of an answer that its report and its notebook view share."""
     important = {*map(str, answer.unevaluated), *answer.caveats()}
     return {
+        "verdict": _shown_verdict(answer),
         "scope": answer.scope,
         "findings": text.finding_groups(answer)[:max_rows],
         "unevaluated": answer.unevaluated,
