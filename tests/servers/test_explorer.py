@@ -436,6 +436,9 @@ def test_keys_work_after_other_controls_and_renew_the_tooltip(page, show):
     expect(page.locator("#search")).not_to_be_focused()
     page.keyboard.press("0")
     assert drawn(page, shown) == [0, 800]
+    page.locator("#slider").fill("400")
+    page.locator("#slider").press("ArrowRight")
+    assert drawn(page, "view.cursor") == 408
 
 
 def test_start_delay_is_pale_and_counted_without_the_outage(page, show):

@@ -13,7 +13,7 @@ STYLE = "(one) => [getComputedStyle(one).color, parseFloat(getComputedStyle(one)
 @pytest.mark.usefixtures("undrawn")
 def test_first_screen_of_a_what_if_has_the_verdict_and_the_remedy(tmp_path):
     cluster = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot(), progress=False)
-    answers = cluster.add_nodes(1), cluster.drain(list(cluster.cluster.names))
+    answers = cluster.add_nodes(1), cluster.drain(["data-a0", "data-a1"])
     assert [answer.verdict for answer in answers] == ["safe", "unsafe"]
     colors = set()
     with chromium() as browser, browser.new_page(viewport={"width": 1280, "height": 720}) as page:

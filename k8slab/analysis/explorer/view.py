@@ -32,7 +32,7 @@ _SCRIPTS: Final = (
     "details", "sidebar", "main",
 )  # fmt: skip
 _HEADER_PIXELS: Final = 250
-_MIN_PANEL_PIXELS: Final = 400
+_MIN_PANEL_PIXELS: Final = 300
 _MIN_PIXELS: Final = 800
 
 
@@ -88,6 +88,8 @@ class Explorer(WritesHtml, SuggestsNames):
         # A frame keeps BokehJS apart from the notebook's own scripts, such as MathJax.
         height = max(_MIN_PIXELS, _HEADER_PIXELS + _MIN_PANEL_PIXELS * len(self._data["variants"]))
         style = f"width:100%;height:{height}px;border:0"
+        if len(self._data["variants"]) <= 2:  # These runs can shrink, and so stay in sight on a small screen.
+            style += ";max-height:max(85vh,620px)"
         return f'<iframe title="k8slab explorer" style="{style}" allowfullscreen srcdoc="{escape(self.html)}"></iframe>'
 
 

@@ -13,6 +13,7 @@ const PLAY_SECONDS = 15;
 // The rows are sorted again when the range has not changed for this long, so that they keep still during a drag.
 const SETTLE_MS = 250;
 const PAN_SHARE = 0.2;
+const SLIDER_SHARE = 0.01;
 const SCROLL_SHARE = 0.25;
 const KEY_ZOOM_FACTOR = 1.5;
 // The part of the window that is shown around the first difference.
@@ -123,6 +124,13 @@ class View {
     on("rows-lower", "click", () => this.resizeLanes(this.drawnLanePixels / 1.6));
     on("rows-all", "click", () => this.resizeLanes(0));
     on("slider", "input", () => this.moveCursor(byId("slider").valueAsNumber));
+    // Firefox would move the slider by one second, whatever the range.
+    on("slider", "keydown", (event) => {
+      const direction = { ArrowLeft: -1, ArrowDown: -1, ArrowRight: 1, ArrowUp: 1 }[event.key];
+      if (direction === undefined) return;
+      event.preventDefault();
+      this.moveCursor(this.cursor + direction * SLIDER_SHARE * (this.range.end - this.range.start));
+    });
     on("play", "click", () => this.setPlaying(!this.isPlaying));
     on("search", "input", () => this.search(byId("search").value.trim()));
     on("search", "keydown", ({ key }) => key === "Enter" && this.showNextMatch());
