@@ -8,7 +8,7 @@ import pandas as pd
 from k8slab.analysis.fgd.reproduction import CURVE_LABELS, NAMES, ORDER, figures, policy_positions
 from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
 from k8slab.analysis.reports.page import Cell, Section, embed_plot, inputs_section, report_page, section
-from k8slab.units import counted
+from k8slab.units import counted, joined
 lazy from k8slab.experiments.fgd.reproduction import Reproduction
 
 _NUMBERING: Final = (
@@ -40,9 +40,10 @@ def render(result: Reproduction) -> str:
         *([_differences(result)] if len(result.built_differences) else []),
         inputs_section(inputs, manifest["versions"], _CREDIT),
     ]
+    kind = "Approximate reproduction" if result.embedded else "Reproduction"
     return report_page(
         "reproduction",
-        f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
+        f"{kind} of “Beware of Fragmentation” with {joined(results['policy'].unique())}",
         result.answer(),
         sections,
         lead=lead,

@@ -48,9 +48,10 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
     else:
         lead = _take_figure(leading_picture(run, RunPlots(run)), [pods, *sections, *details])
         details = [pods, *details] if pods["figures"] else details
+    subject = run._settings.policy if against is None else " against ".join(reversed(against.names))
     return report_page(
         "simulation",
-        f"{run._settings.policy} on {run.nodes_text()} for {format_duration(run.until_ns)}",
+        f"{subject} on {run.nodes_text()} for {format_duration(run.until_ns)}",
         run.text if against is None else against.text,
         [*sections, *folded([*details, _inputs(run, manifest)])],
         scope="" if against is None else _own_summary(run, len(against.pairs)),

@@ -95,6 +95,7 @@ def test_run_against_another_leads_with_the_first_metric_that_changed(tmp_path):
     run = small_run()
     against = run.counterfactual(faults=[], progress=False)
     page = run.to_html(tmp_path / "report.html", against=against).read_text(encoding="utf-8")
+    assert all(name in page.partition("<h1")[2].partition("</h1>")[0] for name in against.names)
     assert re.findall('<img alt="([^"]*)"', page)[:2] == ["pods evicted", "Running and pending pods over time"]
 
 

@@ -195,9 +195,14 @@ class View {
   connectDifference() {
     if (!this.isComparison) return;
     const { difference, window: { start, end } } = this;
-    const texts = difference?.texts.map((text) => `First difference at ${this.axis.position(difference.at)}: ${text || "no such event"}`);
+    const describe = (position) => {
+      if (difference === null) return "The runs do not differ in their bindings, nodes or events.";
+      const other = difference.texts.findIndex(Boolean);
+      const event = difference.texts[position] || `under ${this.variants[other].name}, but not here, ${difference.texts[other]}`;
+      return `First difference at ${this.axis.position(difference.at)}: ${event}`;
+    };
     this.panels.forEach((panel, position) => {
-      const text = texts?.[position] ?? "The runs do not differ in their bindings, nodes or events.";
+      const text = describe(position);
       panel.part("h2").append(Object.assign(element("span", "faint", text), { title: text }));
     });
     byId("difference").hidden = difference === null || difference.at < start || difference.at > end;
