@@ -73,7 +73,7 @@ def _next_outage_s(frames: RunFrames, attempts: pd.DataFrame) -> Floats:
     starts = pd.DataFrame({"node": outages["node"].astype(object), "down_s": outages["start_ns"] / SECOND_NS})
     waiting = attempts[["node", "bound_s"]].astype({"node": object})
     found = pd.merge_asof(waiting, starts, left_on="bound_s", right_on="down_s", by="node", direction="forward")
-    return found["down_s"].to_numpy(np.float64)
+    return np.asarray(found["down_s"], dtype=np.float64)
 
 
 def job_delays(frames: RunFrames, jobs: pd.DataFrame) -> pd.DataFrame:

@@ -68,6 +68,10 @@ class LossAnswer(Answer):
         return {"losses": self.built_losses, "findings": self.built_findings}
 
     @property
+    def _shown_verdict(self) -> str:
+        return self.verdict
+
+    @property
     def headline(self) -> str:
         total = counted(len(self.built_losses), self.unit)
         if unsafe := self.unsafe:

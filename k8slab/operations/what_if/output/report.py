@@ -18,8 +18,7 @@ from k8slab.analysis.reports.page import (
     template,
 )
 from k8slab.operations.what_if.output import text
-lazy from k8slab.operations.what_if.answers import Answer, ChangeAnswer
-lazy from k8slab.operations.what_if.losses import LossAnswer
+lazy from k8slab.operations.what_if.answers import Answer
 lazy from k8slab.operations.what_if.output.lead import lead_figure
 lazy from k8slab.operations.what_if.output.plots import plot_height, plot_zones
 
@@ -79,18 +78,13 @@ def render(answer: Answer) -> str:
 
 def verdict_box(answer: Answer, findings: Sequence[text.FindingGroup]) -> Verdict | None:
     """Return the verdict, with the remedies of the first failing findings."""
-    if not (kind := _shown_verdict(answer)):
+    if not (kind := answer._shown_verdict):
         return None
     failing = [group for group in findings if group.fails and group.remedy]
     remedies = [(_first_line(group.lines), group.remedy) for group in failing[:_MAX_REMEDIES]]
     if answer.accept_to_pass:
         remedies.append((str(answer.unevaluated[0]), _accept_advice(answer)))
     return Verdict(kind, answer.headline, remedies, omitted=len(failing[_MAX_REMEDIES:]))
-
-
-def _shown_verdict(answer: Answer) -> str:
-    """Return the verdict, or "" for a count or a plan that is ok. "Safe" would say nothing about them."""
-    return answer.verdict if not answer.ok or isinstance(answer, ChangeAnswer | LossAnswer) else ""
 
 
 def _first_line(lines: Sequence[str]) -> str:
@@ -136,7 +130,7 @@ def page_content(answer: Answer, max_rows: int = _MAX_ROWS) -> dict[str, Any]:
     """Return the parts of an answer that its report and its notebook view share."""
     important = {*map(str, answer.unevaluated), *answer.caveats()}
     return {
-        "verdict": _shown_verdict(answer),
+        "verdict": answer._shown_verdict,
         "scope": answer.scope,
         "findings": text.finding_groups(answer)[:max_rows],
         "unevaluated": answer.unevaluated,
