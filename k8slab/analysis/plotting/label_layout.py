@@ -40,10 +40,11 @@ class LabelLayout(Artist):
     def draw(self, renderer: RendererBase) -> None:
         """Arrange the labels, and draw the lines to those that are far from their points."""
         assert isinstance(self.axes, Axes)
-        self._thin_ticks(self.axes, renderer)
-        _place_point_labels(self.axes, renderer)
+        pixels = float(np.asarray(renderer.points_to_pixels(1)))  # per point
+        self._thin_ticks(self.axes, renderer, pixels)
+        _place_point_labels(self.axes, renderer, pixels)
 
-    def _thin_ticks(self, ax: Axes, renderer: RendererBase) -> None:
+    def _thin_ticks(self, ax: Axes, renderer: RendererBase, pixels: float) -> None:
         # The first label is never hidden here, so it tells whether the user wants labels at all.
         for label in self._hidden_ticks:
             label.set_visible(ax.xaxis.majorTicks[0].label1.get_visible())
@@ -55,10 +56,9 @@ class LabelLayout(Artist):
         # A reader can infer a missing number, but not a name. Slanted labels have overlapping boxes, and are readable.
         if not all(_NUMBER.fullmatch(label.get_text()) and label.get_rotation() == 0 for label in labels):
             return
-        gap = float(renderer.points_to_pixels(_TICK_GAP))
         kept: list[Bbox] = []
         for label in labels:
-            box = label.get_window_extent(renderer).padded(gap / 2)
+            box = label.get_window_extent(renderer).padded(_TICK_GAP * pixels / 2)
             if box.count_overlaps(kept):
                 label.set_visible(False)
                 self._hidden_ticks.append(label)
@@ -72,18 +72,17 @@ def add_label_layout(ax: Axes) -> None:
         ax.add_artist(LabelLayout())
 
 
-def _place_point_labels(ax: Axes, renderer: RendererBase) -> None:
+def _place_point_labels(ax: Axes, renderer: RendererBase, pixels: float) -> None:
     """Put each label at the nearest free place within the axes, if possible off all lines. Hide it if there is none."""
     labels = [text for text in ax.texts if isinstance(text, Annotation) and text.get_gid() == POINT_LABEL]
     if not labels:
         return
-    pixels = float(renderer.points_to_pixels(1))
     lines = _drawn_lines(ax)
     points = [ax.transData.transform(label.xy) for label in labels]
     taken = [Bbox([point, point]).padded(_MARKER_RADIUS * pixels) for point in points]
     for label, point in zip(labels, points, strict=True):
         label.set_visible(True)
-        places = _places(point, label.get_window_extent(renderer).size, pixels)
+        places = _places(point, np.array(label.get_window_extent(renderer).size), pixels)
         inside = [(distance, box) for distance, box in places if all(ax.bbox.contains(*xy) for xy in box.corners())]
         free = [(distance, box) for distance, box in inside if not box.count_overlaps(taken)]
         if not free:

@@ -19,7 +19,7 @@ def job_rows(pods: pd.DataFrame, jobs: pd.DataFrame) -> Ints:
     names = pods["job"].astype(object).where(pods["job"].notna(), pods["pod"].astype(object))
     members = _sorted(pods.assign(job=names, start_s=pods["bound_s"], end_s=pods["ended_s"], pods=1))
     matched = pd.merge_asof(members, _sorted(jobs), on="pods_before", by=_NAME, suffixes=("", "_of_job"))
-    return matched.sort_values("row")["row_of_job"].fillna(-1).to_numpy(np.int64)
+    return np.asarray(matched.sort_values("row")["row_of_job"].fillna(-1), dtype=np.int64)
 
 
 def _sorted(frame: pd.DataFrame) -> pd.DataFrame:
