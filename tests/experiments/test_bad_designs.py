@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.error
 
 def finding(metric, worse, better):
     """Return the pattern of a sentence that compares a metric, whichever variant is the baseline."""
-    higher = f"higher with [^.]*[ (]{worse} against {better}"
+    higher = f"higher with [^.]*[ (]{worse} against {better}|\\b{worse} with bad, against {better}"
     lower = f"lower with [^.]*[ (]{better} against {worse}"
     return rf"{metric} is [^.]*({higher}|{lower})\b"
 
@@ -33,7 +33,7 @@ CATCHES = {
     "evicting": (f"evicts 4 more running pods|{finding('pods evicted', 4, 0)}", "evict"),
     "overfilling": (r"placement is impossible", "overfilled"),
     "starving": (ONE_JOB_MORE, "unfinished"),
-    "rejecting": (ONE_JOB_MORE, "unfinished"),
+    "rejecting": (ONE_JOB_MORE, "unfinished|never scheduled"),  # Of these equal columns, a table has one.
     "never scaling": (
         r"[89]\d percentage points to the (unserved load|CPU demand above requests)",
         "overload|above requests|unserved load",

@@ -100,7 +100,7 @@ def study(function, values, metric, seeds):
         (quota, [0, 5], "cpu_requested_mean", "75 percentage points to the unserved replicas .* admission"),
         (hanging, [3, 100], "restarts", r"\d\d percentage points to the misrouted traffic"),
         (parallel_job, [8, 1], "cost", "28 more Job completions unfinished"),
-        (members, [3, 1], "write_latency_median_ms", r"without a leader and adds .*\nNote: 30 writes .* unfinished"),
+        (members, [3, 1], "write_latency_median_ms", "without a leader and adds"),
         (election_timeout, [150, 1200], "leaders_elected", "more of the time without a leader"),
         (capped, [10, 1], "cost", r"adds \d\dm.* to the mean wait time"),
         (failover, [100, 600], "messages", r"adds [\d,]+ ms to the p99 write latency"),
@@ -110,6 +110,7 @@ def study(function, values, metric, seeds):
 def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
     text = study(function, values, metric, seeds=2).text
     assert re.search(rf"^Trade-off: x={values[1]} .*{catch}.*, compared with x={values[0]}", text, re.MULTILINE), text
+    assert bool(re.search("Note: 30 writes .* unfinished", text)) is (metric == "write_latency_median_ms")
 
 
 @pytest.mark.long

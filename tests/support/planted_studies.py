@@ -49,7 +49,7 @@ def packing_uses_fewer_nodes():
     )
 
 
-@planted("placed is .* lower with cpu=3", "placed.* by cpu")
+@planted(r"pods placed.\nAs cpu goes from 1 to 3, it falls", "placed.* by cpu")
 def large_pods_do_not_fit_under_any_policy():
     def trial(policy, cpu, seed):
         return k8slab.schedule(nodes(), pods(10, cpu), policy)

@@ -10,6 +10,7 @@ from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.pairing import OWN
 from k8slab.analysis.trials.study import Study
 from k8slab.analysis.trials.text import key_cells
+from k8slab.domain.metrics.run_metrics import OVERFILLED
 
 # More columns do not fit the width of a notebook.
 MAX_COLUMNS: Final = 8
@@ -38,7 +39,7 @@ def question_table(study: Study, others: Sequence[Contrast], limit: int = MAX_CO
     gaps = {one: _difference_columns(one, names_metric=len(stated) != 1) for one in study.contrasts}
     varying = [one for one in shown if len(set(one.cells())) > 1]
     varying.sort(key=lambda one: not one.record.is_users)
-    guardrails = [one for one in varying if one.record.guardrail]
+    guardrails = [one for one in varying if one.record.guardrail or one.record.name == OVERFILLED]
     guardrails.sort(key=lambda one: one.record.is_delay)
     by_precedence = [means[one] for one in study.contrasts]
     by_precedence += [gaps[one] for one in [first, *(further if stated else [])]]

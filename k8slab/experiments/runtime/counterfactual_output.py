@@ -169,7 +169,7 @@ def side_labels(changes: dict[str, tuple[str, str]]) -> tuple[str, str]:
 def changes_in_words(changes: dict[str, tuple[str, str]]) -> str:
     """List the settings that differ for a sentence, each by its argument, or by its path if two share that name."""
     by_argument = {path.rpartition(".")[2]: values for path, values in changes.items()}
-    text = changes_text(by_argument if len(by_argument) == len(changes) else changes)
+    text = changes_text(by_argument if len(by_argument) == len(changes) else changes).replace(" from none to ", " to ")
     return re.sub(r"\{[^}]*\}", lambda found: found[0].translate(str.maketrans("{}", "()", "'")), text)
 
 

@@ -136,7 +136,7 @@ def test_trivial_gap_does_not_lead_although_it_is_exact(other, leads):
 def test_text_of_a_counterfactual_names_a_setting_in_words():
     failing = sim.Store(losses=[{"at": 60, "duration": 90, "members": 2}])
     text = served(store=sim.Store()).counterfactual(store=failing, **QUIET).text
-    assert "changes losses from none to (at: 60, duration: 90, members: 2)" in text
+    assert "changes losses to (at: 60, duration: 90, members: 2)" in text
     assert not re.search(r"\w\.[a-z]|[_={]", text)
 
 

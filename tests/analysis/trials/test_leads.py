@@ -96,6 +96,7 @@ def test_condition_without_an_order_is_compared_but_wins_nothing():
     [
         (1, 90, ["pending_mean"]),
         (1, 7200, ["pending_mean", "pods_never_placed"]),
+        (1, 0, ["pending_mean", "pods_never_placed"]),  # It was refused, and never waited.
         (30, 90, ["pods_never_placed", "pending_mean"]),
     ],
 )
