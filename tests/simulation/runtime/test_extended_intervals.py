@@ -20,7 +20,7 @@ CLUSTER = k8slab.Cluster.from_frame({"node": [f"n{row}" for row in range(10)], "
 SMALL = {"cpu": "500m", "memory": "256Mi"}
 
 
-def trace(seed=0, load=0.5, priorities=(0,), pods=400):
+def trace(seed=0, load=0.5, priorities=(0,), pods=400, *, has_parents=False):
     """Pods on a coarse grid of times, so that events often coincide."""
     rng = np.random.default_rng(seed)
     table = {
@@ -35,17 +35,23 @@ def trace(seed=0, load=0.5, priorities=(0,), pods=400):
         "label:inputs": [f"d{number}" for number in rng.integers(0, 30, pods)],
         "label:outputs": [f"d{number}" if number < 10 else "" for number in rng.integers(0, 200, pods)],
     }
+    if has_parents:
+        table["depends_on"] = [f"p{row - rng.integers(1, 9)}" if row > 8 and row % 3 else "" for row in range(pods)]
     return k8slab.Workload.from_frame(table)
 
 
 def random_settings(random):
     """Return the parts and the other arguments of a run with a random load and random disturbances."""
     priorities = random.choice([(0,), (0,), (0, 0, 0, 5), (-3, 0)])
-    parts = [trace(random.randrange(1000), random.choice([0.4, 0.95, 1.3]), priorities)]
+    load = random.choice([0.4, 0.95, 1.3])
+    parts = [trace(random.randrange(1000), load, priorities, has_parents=random.random() < 0.15)]
     settings = {"seed": random.randrange(1000), "faults": []}
     if random.random() < 0.3:
         parts.append(sim.Deployment("web", SMALL, replicas=3, load=sim.Load("2", swing=0.8, period="10m")))
         settings["autoscalers"] = [sim.HorizontalAutoscaler("web", 1, 8)]
+    elif random.random() < 0.25:
+        group = {"name": "g", "instance_type": "general-16", "max_size": 3}
+        settings["autoscalers"] = [sim.ClusterAutoscaler(groups=[group], scan_interval="30s", unneeded_time="1m")]
     if random.random() < 0.2:
         parts.append(sim.Job("job", SMALL, at=100, completions=6, parallelism=2, durations=30))
     if random.random() < 0.3:
