@@ -57,6 +57,6 @@ class TakesArrays:
         added = {name: np.asarray(array) for name, array in arrays.items()}
         table = cast("Cluster | Workload", self)
         table = replace(table, arrays={**table.arrays, **added}, changes=table.changes + attached(added))
-        if hasattr(table, "__k8slab_attached__"):
-            table = replace(cast("Workload", table), __k8slab_attached__=(*table.__k8slab_attached__, *added))
+        if hasattr(table, "_attached"):
+            table = replace(cast("Workload", table), _attached=(*table._attached, *added))
         return cast(Self, table)

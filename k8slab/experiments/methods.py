@@ -34,7 +34,7 @@ from k8slab.units import counted, format_duration, joined
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.domain.arrays import Ints
 lazy from k8slab.experiments.jobs.comparison import QueueComparison
-lazy from k8slab.experiments.node_autoscaling.backtest import Backtest
+lazy from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
 lazy from k8slab.experiments.scheduling.comparison import Comparison
 lazy from k8slab.experiments.scheduling.placement import Placement

@@ -13,7 +13,7 @@ from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, UNITS
 from k8slab.analysis.outcomes import choose_outcomes
 from k8slab.domain.metrics.study_metrics import definition_of
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.experiments.runtime.counterfactual import Counterfactual
 from k8slab.raft import RaftLab
 from tests.support.outcome_cases import placed

@@ -13,7 +13,7 @@ from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.domain.metrics.run_metrics import OVERFILLED
 from k8slab.domain.metrics.study_metrics import direction_of
 from k8slab.errors import InputWarning
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.simulation import Deployment, Load
 from tests.support import bad_designs as bad
 from tests.support.bad_designs import QUIET, nodes, pods

@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.errors import InputWarning
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.experiments.runtime.counterfactual import Counterfactual
 
 HOUR_NS = 3600 * 10**9

@@ -7,7 +7,7 @@ import pytest
 import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, OVERLOAD
 from k8slab.errors import InputWarning
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 
 
 def test_backtest_keeps_all_usual_caveats():

@@ -17,7 +17,7 @@ TOTAL_WAIT: Final = "total_wait_mean"
 
 def waits_again(runs: pd.DataFrame) -> bool:
     """Return whether a job waited after its first start. `runs` has one row of metrics per run."""
-    if FIRST_WAIT not in runs or TOTAL_WAIT not in runs:  # the first releases saved no total
+    if FIRST_WAIT not in runs or TOTAL_WAIT not in runs:
         return False
     first_s, total_s = runs[[FIRST_WAIT, TOTAL_WAIT]].to_numpy(np.float64).T
     return not np.allclose(first_s, total_s, rtol=1e-9, equal_nan=True)

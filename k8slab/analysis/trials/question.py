@@ -75,7 +75,7 @@ class Question:
 class Answering(Protocol):
     """A result that answers a question."""
 
-    __k8slab_question__: Question
+    _question: Question
 
     @property
     def trials(self) -> Trials: ...
@@ -84,7 +84,7 @@ class Answering(Protocol):
 
 def question_of(result: Answering) -> Question:
     """Return the question of a result."""
-    return result.__k8slab_question__
+    return result._question
 
 
 def _metric_names(metric: MetricNames) -> tuple[str, ...]:

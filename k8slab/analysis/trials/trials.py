@@ -238,7 +238,7 @@ class Trials:
             missing &= unfinished > 0  # otherwise nothing happened that could be measured
         elif np.isnan(values).all():
             missing[:] = False  # the metric does not apply to these inputs
-        # Earlier releases saved no elapsed times.
+        # A loaded result may lack the elapsed times.
         has_elapsed = bool(record.outages and self.column(record.outages.elapsed))
         real = self.column(record.outages.real if record.outages else "")
         omissions = Omissions(

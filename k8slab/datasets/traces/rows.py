@@ -173,7 +173,7 @@ class JobRows:
         epoch_s = 0.0 if origin >= MIN_UNIX_SECONDS else self.epoch_s
         first_s = origin + (epoch_s or 0)
         period_s = None if epoch_s is None else (first_s, first_s + float(jobs["submit_s"].iloc[-1]))
-        return Trace(jobs, card, origin, tasks=tasks, __k8slab_peak__=peak, _epoch_s=epoch_s, _period_s=period_s)
+        return Trace(jobs, card, origin, tasks=tasks, _peak=peak, _epoch_s=epoch_s, _period_s=period_s)
 
     def _peak(self, columns: dict[str, Any]) -> Peak:
         if self.runs is None:

@@ -22,7 +22,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.units import counted, format_duration, joined
-lazy from k8slab.experiments.node_autoscaling.backtest import Backtest
+lazy from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 
 _CURVES: Final = {"replicas": "Serving replicas", "nodes": "Ready nodes"}
 # The title and the axis label of the panel for each elasticity metric.

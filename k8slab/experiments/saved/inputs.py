@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from k8slab.datasets import Cluster, Workload
-from k8slab.datasets.traces.card import changes_in
 from k8slab.domain.cluster.columns import Codes
 from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import InputError
@@ -17,7 +16,7 @@ from k8slab.files.inputs import forget_input
 _CLUSTER: Final = "cluster.csv"
 _WORKLOAD: Final = "workload.csv"
 # What the two formats omit.
-_DETAILS: Final = "inputs.json"
+DETAILS: Final = "inputs.json"
 
 
 def encode_inputs(cluster: Cluster, workload: Workload) -> dict[str, bytes]:
@@ -35,7 +34,7 @@ def encode_inputs(cluster: Cluster, workload: Workload) -> dict[str, bytes]:
         "workload": _provenance(workload),
         "current_nodes": None if current is None else current.to_array().tolist(),
     }
-    return {**files, _DETAILS: json.dumps(details).encode()}
+    return {**files, DETAILS: json.dumps(details).encode()}
 
 
 def decode_inputs(files: Mapping[str, bytes]) -> tuple[Cluster, Workload]:
@@ -49,7 +48,7 @@ def decode_inputs(files: Mapping[str, bytes]) -> tuple[Cluster, Workload]:
         workload = Workload.load(folder / _WORKLOAD)
         for file in folder.iterdir():
             forget_input(file)
-    details = json.loads(files[_DETAILS])
+    details = json.loads(files[DETAILS])
     if details["current_nodes"] is not None:
         workload = replace(workload, current_nodes=Codes.of(details["current_nodes"]))
     return replace(cluster, **_restored(details["cluster"])), replace(workload, **_restored(details["workload"]))
@@ -67,6 +66,4 @@ def _provenance(dataset: Cluster | Workload) -> dict[str, Any]:
 
 def _restored(provenance: Mapping[str, Any]) -> dict[str, Any]:
     notices = decode_notices(provenance["notices"])
-    # Earlier releases recorded only the changes to traces, as notices.
-    changes = provenance.get("changes", changes_in(notices))
-    return {"source": provenance["source"], "notices": notices, "changes": tuple(changes)}
+    return {"source": provenance["source"], "notices": notices, "changes": tuple(provenance["changes"])}

@@ -27,7 +27,7 @@ class Fingerprinter(fingerprint.Fingerprinter):
         # Each `content_hash` omits a few parts that a run can read.
         if isinstance(value, Workload):
             self.sources.add(value.source)
-            omitted = value.manifest_limits, value.__k8slab_origin__, value._workflow_files
+            omitted = value.manifest_limits, value._origin, value._workflow_files
             return [value.content_hash(), self.digest(omitted)]
         if isinstance(value, Cluster):
             self.sources.add(value.source)

@@ -251,7 +251,7 @@ class _Section:
         self.heading = style.sentence(sweep.heading(metric))
         self.number = NumberFormat(intervals)
         self._fixed = describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1})
-        # The recoveries without an elapsed time, in a result of an earlier release.
+        # The recoveries without an elapsed time, which a loaded result may lack.
         self._unfinished = int(sweep.trials.omissions(metric).left_out[numbers].sum())
         self._planned_runs = len(sweep.seeds)
 

@@ -9,7 +9,7 @@ import k8slab
 from k8slab.analysis import Elasticity
 from k8slab.analysis.measures.elasticity import elasticity_metrics
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.simulation import (
     Deployment,
     HorizontalAutoscaler,

@@ -169,7 +169,7 @@ def test_without_starts_the_error_asks_for_a_size_that_works(text, option):
 
 def test_a_pickle_without_the_peak_opens_and_says_what_it_needs():
     earlier = load(PROCESSORS["ends"])
-    del vars(earlier)["__k8slab_peak__"]
+    del vars(earlier)["_peak"]
     trace = pickle.loads(pickle.dumps(earlier))
     with pytest.raises(InputError, match=r"Load the file again\. Set the size with --processors N"):
         trace.window(0, 100).pool()

@@ -9,7 +9,7 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.analysis.node_autoscaling.overload import overload_percent
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, InputWarning, UnknownName
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.simulation import (
     ClusterAutoscaler,
     Deployment,

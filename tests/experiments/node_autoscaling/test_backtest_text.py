@@ -4,7 +4,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
-from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 
 
 def test_answer_says_that_no_node_was_ready():
