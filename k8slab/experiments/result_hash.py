@@ -39,6 +39,8 @@ def has_recorded_hash(
     entry: Mapping[str, Any], runs: pd.DataFrame, *others: pd.DataFrame, policies: Sequence[Policy] = ()
 ) -> bool:
     """Return whether tables have the hash in the entry "result" of a manifest of any version."""
+    if "sha256" not in entry:
+        return False
     if "hash_version" in entry:
         return bool(entry["sha256"] == result_hash(runs, *others))
     # The added metrics follow the path in a comparison, and the column "exact" in a suite, which has only one table.

@@ -44,8 +44,8 @@ def recommendations(run: RunRecord, workload: str | None = None) -> Figure:
     frame = recommendations_of(run)
     if frame is None:
         raise InputError(
-            "the run has no recommendations of a vertical autoscaler. Pass a VerticalAutoscaler to "
-            "Simulation(autoscalers=[...]) and run that"
+            "the run has no vertical autoscaler, or was saved without its recommendations. Pass a "
+            "VerticalAutoscaler to Simulation(autoscalers=[...]) and run that"
         )
     if frame.empty:
         raise InputError("the run has no recommendation. The first comes at the next full minute after a pod starts")
