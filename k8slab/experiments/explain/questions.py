@@ -1,21 +1,20 @@
 """The methods by which a run, live or loaded, is asked why something happened."""
 
 import math
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 lazy import pandas as pd
 
 from k8slab._results import NotSaved
 from k8slab.analysis.explain.causes import Cause, reason_text
+from k8slab.analysis.runtime.record import RunRecord
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.units import duration_ns, format_duration
 from k8slab.validation import is_integer
 lazy from k8slab.analysis.explain.diagnosis import Diagnosis
-lazy from k8slab.analysis.explain.reporter import WaitTables
 lazy from k8slab.analysis.explain.waits import causes_frame, find_longest
 lazy from k8slab.analysis.reports.prose_table import ProseTable
-lazy from k8slab.analysis.runtime.record import recorded
 lazy from k8slab.experiments.explain.clusters import PastCluster, cluster_at
 lazy from k8slab.experiments.explain.result import RunExplanation
 lazy from k8slab.experiments.explain.subjects import explain
@@ -27,21 +26,8 @@ _NO_JOURNAL: Final = (
 _NO_CAUSES: Final = "this run was saved without the causes of its waits, as after Ctrl-C. Run the simulation again"
 
 
-class RunExplanations:
-    """The explaining methods of a `Run`, whose `RunRecord` provides the attributes."""
-
-    until_ns: int
-
-    if TYPE_CHECKING:
-
-        @property
-        def _is_loaded(self) -> bool: ...
-        @property
-        def diagnosis(self) -> Diagnosis: ...
-        @recorded
-        def wait_tables(self) -> WaitTables | None: ...
-        @recorded
-        def waiting_kind(self) -> str: ...
+class RunExplanations(RunRecord):
+    """The explaining methods of a `Run`."""
 
     def explain(
         self, name: str | None = None, at: str | float | None = None, *, kind: str | None = None

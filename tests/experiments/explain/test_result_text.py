@@ -3,9 +3,12 @@
 import pandas as pd
 import pytest
 
+from k8slab import Run
 from k8slab.analysis.explain.reporter import WaitTables
+from k8slab.analysis.runtime.frame_mapping import RunFrames
+from k8slab.analysis.runtime.input_summary import RunSettings
+from k8slab.analysis.runtime.run_data import RunData
 from k8slab.errors import InputError
-from k8slab.experiments.explain.questions import RunExplanations
 from k8slab.experiments.explain.result import RunExplanation, history_frame
 
 
@@ -30,21 +33,25 @@ def test_json_keeps_the_times():
     assert RunExplanation.from_json(explanation(3).to_json()).text == explanation(3).text
 
 
-class Saved(RunExplanations):
-    _is_loaded = True
-    waiting_kind = "job"
-    wait_tables = WaitTables(
-        pd.DataFrame({"cause": ["full"]}),
-        pd.DataFrame({"name": ["a", "b"], "wait_s": [90.0, 5.0], "cause": ["full", "quota"], "detail": ["A.", "B."]}),
+def saved():
+    longest = {"name": ["a", "b"], "wait_s": [90.0, 5.0], "cause": ["full", "quota"], "detail": ["A.", "B."]}
+    data = RunData(
+        settings=RunSettings("kube-default", 0, "fcfs", store_members=None),
+        until_ns=100 * 10**9,
+        built_frames=RunFrames({}),
+        nodes_text="1 node",
+        waiting_kind="job",
+        wait_tables=WaitTables(pd.DataFrame({"cause": ["full"]}), pd.DataFrame(longest)),
     )
+    return Run._from_data(data)
 
 
 def test_loaded_run_explains_its_longest_waits():
-    assert Saved().explain().answer.startswith("Job a waited 1m 30s, mainly because the cluster was full")
-    second = Saved().explain("b", kind="job")
+    assert saved().explain().answer.startswith("Job a waited 1m 30s, mainly because the cluster was full")
+    second = saved().explain("b", kind="job")
     assert second.answer == "Job b waited 5s, mainly because its ClusterQueue had too little quota available."
     assert second.details[0] == "B."
-    assert Saved().wait_causes("job")["cause"].tolist() == ["full"]
+    assert saved().wait_causes("job")["cause"].tolist() == ["full"]
 
 
 @pytest.mark.parametrize(
@@ -61,4 +68,4 @@ def test_loaded_run_explains_its_longest_waits():
 )
 def test_other_questions_need_the_live_run(method, arguments):
     with pytest.raises(InputError, match="need the live run"):
-        getattr(Saved(), method)(**arguments)
+        getattr(saved(), method)(**arguments)
