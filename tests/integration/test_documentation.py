@@ -3,8 +3,10 @@
 The conventions for code blocks are in docs/internals/contributing.md.
 """
 
+import builtins
 import re
 import runpy
+import symtable
 from dataclasses import fields
 from importlib import import_module
 
@@ -72,6 +74,26 @@ def test_output_is_only_a_text_block_that_follows_directly():
 )
 def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, capsys):
     run_examples(page, blocks(read(page)), tmp_path, monkeypatch, capsys)
+
+
+def hook_links():
+    """Return the page and the anchor of the last link in each row of the table of hooks."""
+    rows = [line for line in read("docs/guides/algorithms.md").splitlines() if line.startswith("| ")][1:]
+    return [re.findall(r"\]\(([\w-]+\.md)#?([\w-]*)\)", row)[-1] for row in rows]
+
+
+@pytest.mark.parametrize(("page", "anchor"), hook_links())
+def test_each_hook_has_a_short_example_that_needs_no_other(page, anchor):
+    text = read(f"docs/guides/{page}")
+    heading = re.search(f"^#+ {anchor.replace('-', '[ -]')}$", text, flags=re.IGNORECASE | re.MULTILINE)
+    code = next(block.code for block in blocks(text[heading.start() if anchor else 0 :]) if block.language == "python")
+    assert len([line for line in code.splitlines() if line]) <= 15
+    tables = [symtable.symtable(code, page, "exec")]
+    for table in tables:
+        tables += table.get_children()
+    defined = {item.get_name() for item in tables[0].get_symbols() if item.is_assigned() or item.is_imported()}
+    used = {item.get_name() for table in tables for item in table.get_symbols() if item.is_global()}
+    assert used - defined - set(dir(builtins)) == set()
 
 
 @pytest.mark.long
