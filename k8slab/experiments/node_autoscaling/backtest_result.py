@@ -227,7 +227,9 @@ class Backtest(TakesAddedColumns):
         runs = self.built_frame[self.built_frame["autoscaler"] == cheapest]
         notes = []
         never = runs[NEVER_PLACED].mean()
-        if never and NEVER_PLACED not in metrics and not (never <= 1 and late_pod_note(self._study(metrics), metrics)):
+        # The trade-off has a pod that only some seeds leave, and another note has one that arrived late.
+        is_said = NEVER_PLACED in metrics or (never == 1 and late_pod_note(self._study(metrics), metrics))
+        if never >= 1 and not is_said:
             pods = "1 pod was" if never == 1 else f"{format_metric(never, 'count')} pods were"
             notes.append(f"With {cheapest}, {pods} never scheduled.")
         for column in runs.filter(regex="response_time_p99_low$"):
