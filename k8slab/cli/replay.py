@@ -112,7 +112,7 @@ def replay_command(
     arguments = runs.arguments(options.workers) | options.arguments(has_kueue=bool(quotas.kueue))
     arguments["kueue"] = quotas.configurations()
     arguments |= progress.arguments()
-    jobs = reading.read(trace, runs.seed)
+    jobs = reading.read(trace, runs.seed or 0)
     arguments["usage"] = read_usage_option(options.usage, trace, **usage_table.mapping())
     arguments |= nodes.arguments(node_table)
     later_files += explorer_files(options.explore)

@@ -204,8 +204,13 @@ class RunOptions:
             "--until", metavar="TIME", rich_help_panel=_RUNS_PANEL, help="Stop at this simulated time, such as 30d."
         ),
     ] = "completion"
-    seed: Annotated[int, seed_option("Seed of random ties and the example.", panel=_RUNS_PANEL)] = 0
-    seeds: Annotated[int, seeds_option(panel=_RUNS_PANEL)] = 1
+    seed: Annotated[int | None, seed_option("Seed of random ties and the example. Default: 0.", panel=_RUNS_PANEL)] = (
+        None
+    )
+    seeds: Annotated[
+        int | None,
+        seeds_option("Number of seeds, starting at --seed. Default: 10 if chance matters, else 1.", panel=_RUNS_PANEL),
+    ] = None
     resample: Annotated[
         int | None,
         typer.Option(
@@ -228,13 +233,15 @@ class RunOptions:
 
     def arguments(self, workers: int | None) -> dict[str, Any]:
         """Return the arguments of `replay`."""
-        if self.resample and self.seeds > 1:
+        if self.resample and self.seeds not in (None, 1):
             raise InputError("each sample of --resample has its own seed; leave out --seeds")
+        seeds = seed_range(self.seed or 0, self.resample or self.seeds or 1, workers)
+        has_seeds = (self.seed, self.seeds, self.resample) != (None, None, None)
         return {
             "load_factor": self.load_factor,
             "warmup": parse_time(self.warmup) or 0,
             "until": parse_time(self.until),
-            "seeds": seed_range(self.seed, self.resample or self.seeds, workers),
+            "seeds": seeds if has_seeds else None,
             "resample": self.resample is not None,
             "block": parse_time(self.block),
         }

@@ -142,3 +142,21 @@ def test_checkpoint_cost_is_overhead(log, tmp_path):
     result = replay(log, "-q", "fcfs", "--checkpoint-interval", "40s", "--checkpoint-cost", "5s", "--out", tmp_path)
     assert result.exit_code == 0, result.output
     assert pd.read_csv(tmp_path / "jobs.csv").set_index("job").loc[11, ["end_s", "overhead_s"]].tolist() == [110, 10]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("policy", "options", "seeds"),
+    [
+        ("random", [], list(range(10))),
+        ("random", ["--seed", 4], [4]),
+        ("random", ["-s", 1], [0]),
+        ("first-fit", [], [0]),
+    ],
+)
+def test_random_replay_has_enough_seeds_for_a_verdict(log, tmp_path, policy, options, seeds):
+    (tmp_path / "nodes.csv").write_text("node,cpu,memory\n" + "".join(f"n{row},2,8Gi\n" for row in range(5)))
+    study = ["--cluster", tmp_path / "nodes.csv", "--policy", policy, "-q", "easy", "-q", "fcfs", "--workers", 1]
+    result = replay(log, *study, *options, "--no-report", "--out", tmp_path / "out")
+    assert result.exit_code == 0, result.output
+    assert pd.read_csv(tmp_path / "out" / "runs.csv")["seed"].unique().tolist() == seeds
