@@ -60,7 +60,7 @@ def test_rerun_rejects_another_workload():
 @pytest.mark.long
 def test_rerun_accepts_a_result_from_a_faster_path():
     again = k8slab.rerun(FOLDER / "gpus.json", *inputs("gpus"), progress=False)
-    assert again.frame["path"].tolist() == ["scan"]
+    assert again.frame["path"].tolist() == ["auto"]
 
 
 @pytest.mark.long

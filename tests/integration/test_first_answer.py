@@ -67,6 +67,7 @@ cluster, workload = k8slab.Cluster.synthetic(nodes=20), k8slab.Workload.syntheti
 result = k8slab.compare(cluster, workload, ["best-fit", "kube-default"], 2, order="given", node_order="given")
 for row in result.to_frame().itertuples():
     alone = k8slab.schedule(cluster, workload, row.policy, seed=row.seed, path="stepwise")
+    assert row.path == "auto"
     assert row.placed == (alone.node_rows >= 0).sum() > 0
 """
     modules_after(code, tmp_path)

@@ -58,7 +58,9 @@ def test_frames_match_their_schemas(comparison: Comparison) -> None:
 
 @pytest.mark.long
 def test_many_small_runs_use_compiled_kernels(comparison: Comparison) -> None:
-    assert "stepwise" not in set(comparison.frame["path"])
+    assert set(comparison.frame["path"]) == {"auto"}
+    many = compare(comparison.cluster, comparison.workload, ["best-fit"], range(140), progress=False)
+    assert set(many.frame["path"]) <= {"tree", "groups", "scan"}
     few = compare(comparison.cluster, comparison.workload, ["best-fit"], range(2), progress=False)
     assert set(few.frame["path"]) == {"stepwise"}
     rows = comparison.frame.query("policy == 'best-fit' and seed < 2").reset_index(drop=True)
