@@ -3,6 +3,7 @@
 import math
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
+from k8slab.analysis.runtime.window import Window
 from k8slab.simulation.health.detection import evaluate_detector
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.simulation.runtime.world import World
@@ -15,7 +16,7 @@ class IncidentReporter(Reporter):
         work = run.failed_work
         return {
             "failed_jobs": (work.jobs + work.pods, "count"),
-            "blocked_drains": (blocked_drains(run.world), "count"),
+            "blocked_drains": (blocked_drains(run.world, run.warmup_ns), "count"),
             "false_alarms": (run._detector_scores.get("wrong", 0), "count"),
         }
 
@@ -33,7 +34,7 @@ class DetectionReporter(Reporter):
         }
 
 
-def blocked_drains(world: World) -> int:
+def blocked_drains(world: World, start_ns: int = 0) -> int:
     """Count the drains that never evicted all their pods, because a disruption budget rejected an eviction."""
     if not world.sink.count("healing"):
         return 0
@@ -52,12 +53,12 @@ def blocked_drains(world: World) -> int:
         elif action == "refuse" and node in latest_drain:
             drain = latest_drain[node]
             # The evictions of other controllers, such as the descheduler, have another reason.
-            if events["reason"][row] == events["reason"][drain]:
+            if events["reason"][row] == events["reason"][drain] and events["time_ns"][drain] >= start_ns:
                 blocked.add(drain)
     return len(blocked)
 
 
-def detector_scores(world: World) -> dict[str, float]:
+def detector_scores(world: World, window: Window) -> dict[str, float]:
     """Return the scores of the active failure detector; empty if there were neither suspicions nor faults of nodes."""
     health = world.parts.health
     lives = world.parts.lives
@@ -66,4 +67,4 @@ def detector_scores(world: World) -> dict[str, float]:
     # Evaluating the detector can take as long as the run, so it is skipped if there is nothing to match.
     if not world.sink.count("health") and not len(lives.faults.node_row):
         return {}
-    return evaluate_detector(world, health.detector).scores()
+    return evaluate_detector(world, health.detector).since(window.start_ns).scores()

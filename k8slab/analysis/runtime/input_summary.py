@@ -30,12 +30,14 @@ class RunSettings(NamedTuple):
     policy        : the name of the placement policy
     queue         : the name of the queue policy
     store_members : the size of the control plane's store, or None without one
+    warmup_ns     : the time at the start that the metrics leave out
     """
 
     policy: str
     seed: int
     queue: str
     store_members: int | None
+    warmup_ns: int = 0
 
 
 class InputSummary(NamedTuple):

@@ -26,7 +26,7 @@ def misrouted_percent(run: RunRecord) -> float:
     world = run.world
     parts = run.simulation.parts
     until_ns = run.until_ns
-    if not until_ns or (world.parts.health is None and world.parts.store is None):
+    if until_ns == run.warmup_ns or (world.parts.health is None and world.parts.store is None):
         return 0.0
     replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     owners = {world.workloads.owner(name): count for name, count in replicas.items()}
@@ -35,7 +35,8 @@ def misrouted_percent(run: RunRecord) -> float:
     ready_steps, serving_steps = run.replica_counts
     misrouted = total = 0.0
     for owner, count in owners.items():
-        edges_ns = np.unique(np.concatenate([[0, until_ns], ready_steps[owner].at_ns, serving_steps[owner].at_ns]))
+        edges_ns = np.concatenate([[0, until_ns], ready_steps[owner].at_ns, serving_steps[owner].at_ns])
+        edges_ns = np.unique(run._window.clip(edges_ns))
         endpoints = ready_steps[owner].at(edges_ns[:-1])
         share = (endpoints - serving_steps[owner].at(edges_ns[:-1])) / np.maximum(endpoints, 1)
         traffic = load_integrals(loads[owner], edges_ns) if owner in loads else np.diff(edges_ns).astype(np.float64)

@@ -29,7 +29,7 @@ class SchedulerReporter(Reporter):
         conflicts, busy = 0, 0.0
         if (decisions := run.world.scheduler.decisions) is not None:
             log = decisions.log
-            conflicts = log.outcome.count(CONFLICT)
-            lengths_ns = np.minimum(np.array(log.end_ns), run.until_ns) - np.array(log.start_ns)
-            busy = float(lengths_ns.sum(dtype=np.float64)) / decisions.count / max(run.until_ns, 1)
+            conflicts = int(((np.array(log.outcome) == CONFLICT) & (np.array(log.end_ns) >= run.warmup_ns)).sum())
+            lengths_ns = run._window.clip(log.end_ns) - run._window.clip(log.start_ns)
+            busy = float(lengths_ns.sum(dtype=np.float64)) / decisions.count / run._window.length_ns
         return {CONFLICTS: (conflicts, "count"), BUSY: (100 * busy, "percent")}

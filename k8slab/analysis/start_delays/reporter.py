@@ -19,6 +19,7 @@ from k8slab.domain.notices import Notice
 from k8slab.units import format_duration, joined, listed
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.analysis.start_delays.plot import start_delays
+lazy from k8slab.simulation.runtime.warmup import count_in_warmup
 lazy from k8slab.simulation.runtime.world import World
 lazy from k8slab.simulation.start_delays.controller import Held, Start, StartDelays
 
@@ -41,7 +42,7 @@ class StartDelayReporter(Reporter):
         return {} if delays is None else {FRAME: partial(_frame, run.world, delays)}
 
     def metrics(self, run: RunRecord) -> Metrics:
-        return start_delay_metrics(run, 0)
+        return start_delay_metrics(run, run.warmup_ns)
 
     def sections(self, run: RunRecord) -> list[Section]:
         if (items := needed_items(run.built_frames)) is None or items.empty:
@@ -61,7 +62,7 @@ class StartDelayReporter(Reporter):
 
 
 def start_delay_metrics(run: RunRecord, warmup_ns: int) -> Metrics:
-    """Return the metrics of the bindings after a warm-up, and the idle memory of the whole run."""
+    """Return the metrics of the bindings after a warm-up."""
     delays = run.world.start_delays
     if delays is None:
         return {}
@@ -80,7 +81,12 @@ def start_delay_metrics(run: RunRecord, warmup_ns: int) -> Metrics:
         misses = [item for item in items if item.step.copy is None]
         metrics[_MISSES[caches.kind][0]] = (100 * len(misses) / len(items) if items else np.nan, "percent")
         if caches.is_exclusive:
-            hours = caches.unused_byte_ns(run.until_ns) / _GIB / SECOND_NS / 3600
+            hours = (
+                (caches.unused_byte_ns(run.until_ns) - count_in_warmup(run.world, "unused_byte_ns"))
+                / _GIB
+                / SECOND_NS
+                / 3600
+            )
             metrics["idle_memory_gib_hours"] = (hours, "GiB-hours")
         else:
             finished = (copy for _, _, copy in misses if not copy.is_aborted and copy.ready_ns <= run.until_ns)

@@ -37,6 +37,7 @@ GIVEN_UP: Final = "replicas_given_up"
 STRANDED: Final = "jobs_stranded"
 CONFLICTS: Final = "bind_conflicts"
 BUSY: Final = "scheduler_busy_percent"
+BACKLOG_GROWS: Final = "backlog_grows"
 START_DELAY: Final = "start_delay_mean"
 POINTS: Final = "{amount} percentage point{s}"
 UNSERVED_LOAD: Final = Guardrail("load", f"adds {POINTS} to the {{label}}")
@@ -144,6 +145,7 @@ _PODS: Final = (
         "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
     ),
     Metric("waiting_mean", "mean pending pods", "pods", "The number of pending pods, averaged over time"),
+    Metric(BACKLOG_GROWS, "growing backlog", "flag", "1 if the waiting pods or jobs grew until the arrivals ended"),
 )
 
 _UTILIZATION: Final = (

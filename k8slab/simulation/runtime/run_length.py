@@ -69,3 +69,12 @@ def _end_of_pods(arrival_ns: Ints | None, run_ns: Ints | None, load_factor: floa
     arrivals_ns = 0 if arrival_ns is None else np.where(arrival_ns == NEVER, 0, np.rint(arrival_ns / load_factor))
     lengths_ns = 1 if run_ns is None else np.where(run_ns == NEVER, 1, np.maximum(run_ns, 1))
     return int(np.max(np.add(arrivals_ns, lengths_ns, dtype=np.float64), initial=0))
+
+
+def check_warmup(inputs: RunInputs, until_ns: int) -> None:
+    """Raise InputError if the warm-up leaves nothing of a run."""
+    if 0 < until_ns <= inputs.warmup_ns:
+        raise InputError(
+            f"a warm-up of {format_duration(inputs.warmup_ns)} leaves nothing of a run of {format_duration(until_ns)}. "
+            "Shorten the warm-up, or lengthen the run"
+        )
