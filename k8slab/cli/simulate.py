@@ -80,6 +80,10 @@ def simulate_command(
         ),
     ] = None,
     until: UntilOption = None,
+    warmup: Annotated[
+        str | None,
+        typer.Option("--warmup", metavar="TIME", help="Leave this start out of the metrics. Default: the scenario's."),
+    ] = None,
     policy: Annotated[str | None, policy_option("Default: the scenario's.")] = None,
     seed: Annotated[int | None, seed_option("Random seed. Default: the scenario's.")] = None,
     catalogue: Annotated[
@@ -181,6 +185,7 @@ def simulate_command(
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
     optional_files = remedy_files(remedies, max_runs)
     changes: dict[str, Any] = {"until": parse_time(until), "policy": policy, "seed": seed}
+    changes["warmup"] = parse_time(warmup)
     changes["usage"] = read_usage_option(usage, **read_mapping("--usage-", usage_column, usage_unit, usage_where))
     second = None if against is None else load_policy(against)
     if second is not None:

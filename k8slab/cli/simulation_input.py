@@ -41,7 +41,7 @@ def load_simulation(paths: list[Path], overrides: dict[str, Any], catalogue: Pat
 def _continue_dump(sources: list[Any], overrides: dict[str, Any], catalogue: Path | None) -> Scenario:
     until = ONE_DAY if overrides["until"] is None else overrides["until"]
     duration_ns(until, "--until", least_ns=1)
-    settings = {key: overrides[key] for key in ("policy", "seed", "usage") if overrides.get(key) is not None}
+    settings = {key: overrides[key] for key in ("policy", "seed", "usage", "warmup") if overrides.get(key) is not None}
     if "policy" in settings:
         settings["policy"] = load_policy(settings["policy"])
     simulation = Simulation.from_kubernetes(sources, catalogue=str(catalogue) if catalogue else None, **settings)

@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 
 from k8slab.analysis import style
 from k8slab.analysis.pod_autoscaling.frame import COLUMNS, by_activity, recommendations_of
-from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, run_caption, time_unit
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, over_time, run_caption, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 lazy from k8slab.analysis.runtime.record import RunRecord
@@ -19,6 +19,7 @@ lazy from k8slab.analysis.runtime.record import RunRecord
 _HEADROOM: Final = 2.5
 
 
+@over_time
 def recommendations(run: RunRecord, workload: str | None = None) -> Figure:
     """Plot the targets and bounds that a vertical autoscaler recommended for each container of a workload.
 

@@ -65,7 +65,22 @@ def answer_text(
         scheduler_sentences(study, asked),
         late_pod,
     ]
-    return joined_lines([f"{first}:", *lines, losses], [*shared, *notes])
+    return joined_lines([f"{first}:", _backlog_sentence(findings), *lines, losses], [*shared, *notes])
+
+
+def _backlog_sentence(findings: Findings) -> str:
+    """Say which variants keep up, if some finding is about waits that a growing backlog makes unreliable."""
+    contrast = next((contrast for contrast, _ in findings if contrast.falls_behind.any()), None)
+    if contrast is None:
+        return ""
+    behind, others = (
+        [contrast.describe(variant) for variant in np.flatnonzero(chosen).tolist()]
+        for chosen in (contrast.falls_behind, ~contrast.falls_behind)
+    )
+    rest = (
+        f"{shortened(others, _MAX_NAMED)} {'keeps' if len(others) == 1 else 'keep'} up" if others else "none keeps up"
+    )
+    return f"The backlog grows with {shortened(behind, _MAX_NAMED)}, so those waits depend on the run's length; {rest}."
 
 
 def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequence[str] = ()) -> Findings:

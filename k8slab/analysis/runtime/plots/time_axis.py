@@ -1,12 +1,15 @@
 """The time axis and the caption that all plots of a run share."""
 
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from functools import wraps
+from typing import Any, Concatenate, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
 import numpy.typing as npt
 lazy import pandas as pd
 lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 lazy from matplotlib.patches import StepPatch
 
 from k8slab.domain.instants import SECOND_NS
@@ -52,7 +55,7 @@ def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_leas
 def run_caption(run: RunRecord) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
     settings = run._settings
-    return f"{settings.policy}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {settings.seed}."
+    return f"{settings.policy}, {run.nodes_text()}, {format_duration(run.until_ns)}{warmup}, seed {settings.seed}."
 
 
 def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properties: Any) -> None:
@@ -61,3 +64,41 @@ def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properti
     ax.add_artist(steps)
     ax.update_datalim(steps.get_path().vertices)
     ax.autoscale_view()
+
+
+def shade_warmup(axes: Sequence[Axes], run: RunRecord) -> None:
+    """Shade the warm-up on axes that share the time axis of the last."""
+    labels = {f"Simulated time ({unit})": seconds for unit, seconds in UNIT_SECONDS.items()}
+    unit_s = labels.get(axes[-1].get_xlabel())
+    if not run.warmup_ns or unit_s is None:  # A plot without data has no time axis.
+        return
+    end = run.warmup_ns / SECOND_NS / unit_s
+    for ax in axes:
+        limits = ax.get_xlim()
+        ax.axvspan(0, end, color=style.theme().faint, alpha=0.18, linewidth=0, zorder=1.5, gid="warm-up")
+        ax.set_xlim(limits, auto=None)
+    axes[0].annotate(
+        "warm-up", (end, 1), (-3, -3), ("data", "axes fraction"), "offset points", ha="right", va="top", size="small"
+    )
+
+
+def over_time[**P, Drawn: Axes | Figure](
+    plot: Callable[Concatenate[RunRecord, P], Drawn],
+) -> Callable[Concatenate[RunRecord, P], Drawn]:
+    """Make a plot over simulated time shade the warm-up of its run."""
+
+    @wraps(plot)
+    def shaded(run: RunRecord, /, *args: P.args, **keywords: P.kwargs) -> Drawn:
+        drawn = plot(run, *args, **keywords)
+        if run.warmup_ns:
+            axes = drawn.axes
+            shade_warmup(axes if isinstance(axes, list) else [axes], run)
+        return drawn
+
+    return shaded
+
+
+def draw_over_time(run: RunRecord, plot: Callable[[Axes], object], ax: Axes) -> None:
+    """Draw a plot of a frame over simulated time, and shade the warm-up of its run."""
+    plot(ax)
+    shade_warmup([ax], run)
