@@ -55,6 +55,7 @@ def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_leas
 def run_caption(run: RunRecord) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
     settings = run._settings
+    warmup = f" with a warm-up of {format_duration(run.warmup_ns)}" if run.warmup_ns else ""
     return f"{settings.policy}, {run.nodes_text()}, {format_duration(run.until_ns)}{warmup}, seed {settings.seed}."
 
 
