@@ -156,7 +156,7 @@ def study_clauses(run: RunRecord) -> list[Clause]:
     if "policy" in manifest and is_built_in(policy) and not any(one.opening == SCHEDULER for one in clauses):
         # A saved run has only sentences, in which no name can be replaced.
         clauses += named.values()
-    phrases = _phrases([manifest], ("queue", "load_factor", "gpu_model"))
+    phrases = _phrases([manifest], ("queue", "load_factor", "gpu_model", "warmup"))
     # A custom queue has a sentence of its own.
     described = tuple(one.text.lower() for one in clauses)
     sentences = [
@@ -220,7 +220,9 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
         _resampling_sentence(manifest["resampling"]) if "resampling" in manifest else "",
         *(paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in manifest["queues"]),
         _model_sentence([without_keys(manifest, idle), *manifest["queues"]]),
-        f"The metrics omit the jobs that were submitted in the first {format_duration(warmup)}." if warmup else "",
+        f"The metrics omit a warm-up: the jobs that were submitted in the first {format_duration(warmup)}."
+        if warmup
+        else "",
         *about.get("assumptions", ()),
         analysis_sentences(replay.trials, "queue policies"),
         checksum_sentence(manifest),

@@ -8,6 +8,7 @@ lazy import matplotlib.pyplot as plt
 
 from k8slab.analysis import style
 from k8slab.analysis.plotting.plot_namespace import PlotNamespace
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.contrast import NOT_RANKED
 from k8slab.analysis.trials.figure import change_label, draw_question
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
@@ -71,7 +72,9 @@ class TrialPlots(PlotNamespace):
         note += ", with 95 % confidence intervals. Gray points are runs." if values.shape[1] > 1 else "."
         note = self._annotate(ax, metric) or note
         note += style.caveat(ax, unfinished_note(int(trials.omissions(metric).left_out.sum())))
-        labels = zip(self._variant_names(metric), omission_marks(trials, metric), strict=True)
+        is_behind = falls_behind(trials, metric)
+        note += style.caveat(ax, backlog_note(is_behind))
+        labels = zip(with_marks(self._variant_names(metric), is_behind), omission_marks(trials, metric), strict=True)
         names = [f"{name} ({mark})" if mark else name for name, mark in labels]
         return style.finish_rows(ax, names, heading, heading, note=note)
 
@@ -113,6 +116,7 @@ class TrialPlots(PlotNamespace):
             note += f" {contrast.direction.capitalize()} is better."
         if contrast.lacks_seeds:
             note += style.caveat(ax, " n.t.: too few seeds for a test.")
+        note += style.caveat(ax, backlog_note(contrast.falls_behind))
         if len(shown) < len(contrast.others):
             note += style.caveat(ax, f" The {len(shown)} largest of {len(contrast.others):,}.")
         # The axis names the baseline too, because an exported figure has no title.

@@ -200,6 +200,7 @@ def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
     return {
         "name": timeline.name,
         "end": round(timeline.end, _POSITION_DECIMALS),
+        "warmup": round(timeline.warmup, _POSITION_DECIMALS),
         "nodes": _table(nodes[["name", "zone", "group", "start", "end"]]),
         "pods": {**_table(pods.drop(columns=request_columns(pods))), "requests": _amounts(pods, columns)},
         "stays": _table(stays[["pod", "node", "start", "end", "ended_by"]]),

@@ -128,6 +128,7 @@ class Timeline:
     events     : the fields of `Event`, with the node -1 for none
     nodes_over_time, cost_per_hour : for the overview; the cost is None if no node has a price
     workloads, workload_count      : the tracks of some of the workloads, and the number of all
+    warmup     : the end of the time that the metrics leave out
     """
 
     name: str
@@ -143,6 +144,7 @@ class Timeline:
     causes: Causes = field(default_factory=Causes)
     workloads: Sequence[WorkloadTracks] = ()
     workload_count: int = 0
+    warmup: float = 0.0
     delays: pd.DataFrame = field(default_factory=lambda: _no_rows("pod", "node", "start", "end", "awaited", "aborted"))
 
 

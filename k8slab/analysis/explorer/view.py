@@ -20,6 +20,7 @@ from k8slab.analysis.explorer.timeline import Axis, Timeline
 from k8slab.analysis.reports.page import template
 from k8slab.analysis.runtime.plots.time_axis import run_caption
 from k8slab.analysis.runtime.record import RunRecord
+from k8slab.analysis.runtime.window import warmup_words
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.extras import require
@@ -104,6 +105,8 @@ def explore_runs(runs: Mapping[str, RunRecord], start: str | float | None, end: 
     window = _window(start, end, max(run.until_ns for run in runs.values()))
     first, *others = runs.values()
     title = " vs. ".join(runs) if others else ", ".join(filter(None, [*runs, run_caption(first).rstrip(".")]))
+    if others and all(run._window.start_ns == first._window.start_ns for run in others):
+        title += warmup_words(first._window.start_s)
     timelines = [run_timeline(run, name) for name, run in runs.items()]
     return Explorer(title, timelines, Axis.TIME, window)
 

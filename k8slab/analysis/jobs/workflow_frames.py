@@ -34,10 +34,10 @@ class WorkflowReporter(Reporter):
         return {"workflows": lambda: workflows_frame(run)} if run.world.jobs.workflows.exist else {}
 
     def metrics(self, run: RunRecord) -> Metrics:
-        metrics = workflow_metrics(run, run.warmup_ns)
+        metrics = workflow_metrics(run, run._window.start_ns)
         if metrics and not run.reports_jobs:  # A comparison needs this count to notice omitted workflows.
             outcomes = run.built_frames.job_outcomes
-            jobs = outcomes.submitted[outcomes.submit_ns[outcomes.submitted] >= run.warmup_ns]
+            jobs = outcomes.submitted[outcomes.submit_ns[outcomes.submitted] >= run._window.start_ns]
             metrics["jobs_too_large"] = (int((outcomes.status[jobs] == TOO_LARGE).sum()), "count")
         return metrics
 

@@ -177,8 +177,8 @@ class Delivery:
         containers, world = self._containers, self._run.world
         bins = _LOAD_BINS if world.usage.loads_by_owner else 1
         edges_ns = np.array([self._run.until_ns * edge // bins for edge in range(bins + 1)])
-        if self._run.warmup_ns not in edges_ns:
-            edges_ns = np.sort(np.append(edges_ns, self._run.warmup_ns))
+        if self._run._window.start_ns not in edges_ns:
+            edges_ns = np.sort(np.append(edges_ns, self._run._window.start_ns))
             bins += 1
         found = Throttling(
             np.zeros(len(self._capacity)), np.zeros((len(world.workloads.names) + 1, bins)), edges_ns, []
@@ -198,6 +198,6 @@ class Delivery:
 
     def withheld_percent(self) -> float:
         """Return the percentage of the CPU demand that pods did not get."""
-        start_ns = self._run.warmup_ns
+        start_ns = self._run._window.start_ns
         shortfall = float(self.throttling.by_owner[:, self.throttling.edges_ns[:-1] >= start_ns].sum())
         return 100 * shortfall / self._containers.total_demand(self._resource, start_ns) if shortfall else 0.0

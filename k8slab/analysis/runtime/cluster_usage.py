@@ -47,7 +47,7 @@ class ClusterUsage:
         self._world = run.world
         self.edges_ns = np.linspace(0, run.until_ns, BINS + 1).astype(np.int64)
         self.edges_ns[-1] = run.until_ns  # Floats round times above 104 days.
-        self.fine_edges_ns = np.union1d(self.edges_ns, np.append(run.history.ready_nodes.at_ns, run.warmup_ns))
+        self.fine_edges_ns = np.union1d(self.edges_ns, np.append(run.history.ready_nodes.at_ns, run._window.start_ns))
 
     @cached_property
     def totals(self) -> dict[str, Totals]:

@@ -16,7 +16,7 @@ class IncidentReporter(Reporter):
         work = run.failed_work
         return {
             "failed_jobs": (work.jobs + work.pods, "count"),
-            "blocked_drains": (blocked_drains(run.world, run.warmup_ns), "count"),
+            "blocked_drains": (blocked_drains(run.world, run._window.start_ns), "count"),
             "false_alarms": (run._detector_scores.get("wrong", 0), "count"),
         }
 

@@ -26,7 +26,7 @@ def misrouted_percent(run: RunRecord) -> float:
     world = run.world
     parts = run.simulation.parts
     until_ns = run.until_ns
-    if until_ns == run.warmup_ns or (world.parts.health is None and world.parts.store is None):
+    if until_ns == run._window.start_ns or (world.parts.health is None and world.parts.store is None):
         return 0.0
     replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     owners = {world.workloads.owner(name): count for name, count in replicas.items()}

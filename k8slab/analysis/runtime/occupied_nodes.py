@@ -51,5 +51,5 @@ class OccupancyReporter(Reporter):
         pods_after = np.cumsum(change) - on_earlier_nodes[node[order]]
         # A node's first pod adds the rest of the run, and its last pod to leave subtracts it.
         switches = (pods_after == 0) | (pods_after == change)
-        rest_of_run = 1 - (run._window.clip(at_ns[order[switches]]) - run.warmup_ns) / run._window.length_ns
+        rest_of_run = 1 - (run._window.clip(at_ns[order[switches]]) - run._window.start_ns) / run._window.length_ns
         return {"nodes_occupied_mean": (math.fsum(change[switches] * rest_of_run), "nodes")}

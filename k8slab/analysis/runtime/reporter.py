@@ -72,7 +72,7 @@ class Reporter:
     invalid result or a name of another reporter raises `PluginError`, and the built-in frames stay available.
 
     The units "s", "percent" and "count" are formatted as a duration, a percentage and an integer. Any other unit
-    follows the number. Metrics should leave out the time before ``run.warmup_ns``.
+    follows the number. Metrics should leave out the time before ``run.simulation.warmup``, in seconds.
 
     A member named `notices`, `assumptions` or `check_inputs` is a hook only if it is a method. It is always a hook if
     its parameter has the documented name, or the beginning of that name. Otherwise it is not a hook if the class itself

@@ -42,10 +42,10 @@ class SteadyStateReporter(Reporter):
             arrived_ns = run.history.arrived_ns
             last = format_duration(int(arrived_ns[arrived_ns < NEVER].max(initial=0)))
             raise InputError(
-                f"a warm-up of {format_duration(run.warmup_ns)} leaves no arrivals: the last is at {last}. Shorten it"
+                f"a warm-up of {format_duration(run._window.start_ns)} leaves no arrivals: the last is at {last}. Shorten it"
             )
         if run.reports_jobs:
-            after_warmup(run.built_frames.jobs, run.warmup_ns)
+            after_warmup(run.built_frames.jobs, run._window.start_ns)
         return []
 
 

@@ -9,6 +9,7 @@ lazy import pandas as pd
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.units import duration_ns, format_duration
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 
@@ -32,6 +33,10 @@ class Window(NamedTuple):
     def edges_ns(self) -> Ints:
         """The window as one time bin."""
         return np.array([self.start_ns, self.start_ns + self.length_ns])
+
+    def after(self, warmup_ns: int) -> Window:
+        """Return the window that a further warm-up from time 0 leaves, such as that of a reporter."""
+        return self._replace(start_ns=max(self.start_ns, warmup_ns))
 
     def covers(self, at_ns: npt.NDArray[Any]) -> Mask:
         """Return which events belong to the window. NEVER stands for one that did not happen."""
@@ -58,10 +63,15 @@ class Window(NamedTuple):
         return shares
 
 
+def warmup_words(warmup_s: float) -> str:
+    """Return the words that follow the length of a run, after a space; empty without a warm-up."""
+    return f" with a warm-up of {format_duration(duration_ns(warmup_s))}" if warmup_s else ""
+
+
 def events_in(run: RunRecord, table: str) -> dict[str, Any]:
     """Return the columns of the rows of an event table that belong to the window of a run."""
     columns = run.world.sink.columns(table)
-    if not run.warmup_ns:
+    if not run._window.start_ns:
         return columns
     is_covered = run._window.covers(columns["time_ns"])
     return {name: column[is_covered] for name, column in columns.items()}

@@ -42,7 +42,7 @@ class StartDelayReporter(Reporter):
         return {} if delays is None else {FRAME: partial(_frame, run.world, delays)}
 
     def metrics(self, run: RunRecord) -> Metrics:
-        return start_delay_metrics(run, run.warmup_ns)
+        return start_delay_metrics(run)
 
     def sections(self, run: RunRecord) -> list[Section]:
         if (items := needed_items(run.built_frames)) is None or items.empty:
@@ -61,12 +61,12 @@ class StartDelayReporter(Reporter):
         return [Notice("early-reads", message, len(delays.early_reads))]
 
 
-def start_delay_metrics(run: RunRecord, warmup_ns: int) -> Metrics:
-    """Return the metrics of the bindings after a warm-up."""
+def start_delay_metrics(run: RunRecord) -> Metrics:
+    """Return the metrics of the bindings after the warm-up."""
     delays = run.world.start_delays
     if delays is None:
         return {}
-    starts = [start for start in delays.starts if start.bound_ns >= warmup_ns and start.items]
+    starts = [start for start in delays.starts if start.bound_ns >= run._window.start_ns and start.items]
     lengths_ns = [start.start_ns - start.bound_ns for start in starts if start.end_ns == start.start_ns]
     # Without any start, no pod was delayed. If all were aborted, their length is unknown.
     delay_s = (np.array(lengths_ns) if lengths_ns else np.array([np.nan if starts else 0])) / SECOND_NS
@@ -81,12 +81,8 @@ def start_delay_metrics(run: RunRecord, warmup_ns: int) -> Metrics:
         misses = [item for item in items if item.step.copy is None]
         metrics[_MISSES[caches.kind][0]] = (100 * len(misses) / len(items) if items else np.nan, "percent")
         if caches.is_exclusive:
-            hours = (
-                (caches.unused_byte_ns(run.until_ns) - count_in_warmup(run.world, "unused_byte_ns"))
-                / _GIB
-                / SECOND_NS
-                / 3600
-            )
+            byte_ns = caches.unused_byte_ns(run.until_ns) - count_in_warmup(run.world, "unused_byte_ns")
+            hours = byte_ns / _GIB / SECOND_NS / 3600
             metrics["idle_memory_gib_hours"] = (hours, "GiB-hours")
         else:
             finished = (copy for _, _, copy in misses if not copy.is_aborted and copy.ready_ns <= run.until_ns)

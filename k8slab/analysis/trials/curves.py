@@ -229,7 +229,8 @@ def _course(contrast: Contrast, shape: _Shape) -> str:
     """Return the words after the subject."""
     start, end, *after = contrast.shared_means(shape.points)
     course = f"{shape.verbs[0]} {_from_to(contrast, shape)}"
-    course += f" ({change(contrast.record, end - start, start, signed=True)})" if start else ""
+    if start and not contrast.falls_behind[list(shape.points[:2])].any():
+        course += f" ({change(contrast.record, end - start, start, signed=True)})"
     if after:
         last = contrast.at_least(shape.points[2]) + contrast.level(after[0])
         course += f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {last}"

@@ -14,7 +14,7 @@ from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.plotting.plot_names import lines_needed, wrap_name
 from k8slab.analysis.plotting.plot_namespace import bind
 from k8slab.analysis.reports.page import embed_plot, section
-from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, shade_warmup, time_unit
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.directions import ZERO
@@ -182,7 +182,9 @@ def timeline(result: Backtest, column: str = "replicas", ax: Axes | None = None)
     style.start_at_zero(ax.yaxis)
     style.whole_ticks(ax.yaxis)
     style.legend(ax)
-    return style.finish(ax, f"{_CURVES[column]} over time", f"Simulated time ({unit})", _CURVES[column], note=note)
+    style.finish(ax, f"{_CURVES[column]} over time", f"Simulated time ({unit})", _CURVES[column], note=note)
+    shade_warmup([ax], result._warmup_s)
+    return ax
 
 
 def _elasticity_reporters(result: Backtest) -> list[str]:

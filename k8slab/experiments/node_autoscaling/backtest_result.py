@@ -21,6 +21,7 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import (
 )
 from k8slab.analysis.outcomes import NEVER_PLACED, candidate_outcomes
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.analysis.runtime.window import warmup_words
 from k8slab.analysis.trials.amounts import level
 from k8slab.analysis.trials.guardrails import undone_work
 from k8slab.analysis.trials.question import question_of
@@ -209,7 +210,12 @@ class Backtest(TakesAddedColumns):
 
     @property
     def _scope(self) -> str:
-        return f"for {format_duration(self.until_ns)}{' on a fixed cluster' if self.cost_metric == REQUESTED else ''}"
+        cluster = " on a fixed cluster" if self.cost_metric == REQUESTED else ""
+        return f"for {format_duration(self.until_ns)}{warmup_words(self._warmup_s)}{cluster}"
+
+    @property
+    def _warmup_s(self) -> float:
+        return float((self.setup or {}).get("warmup", 0))
 
     def _default_metrics(self) -> list[str]:
         costs = [self.cost_metric] if self.built_frame[self.cost_metric].count() else []

@@ -11,6 +11,7 @@ from k8slab._user_code.run_code import has_same_code, is_state
 from k8slab._user_code.user_values import is_users
 from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.datasets.cluster import Cluster, without_overcommit
 from k8slab.domain.cluster.overcommit import RATIO_NAMES, highest_ratios, ratio_columns
@@ -192,10 +193,11 @@ def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
 def _mean_texts(result: Counterfactual, row: Any) -> list[str]:
     """Return the mean of each side, with a mark if the mean leaves out some runs or values."""
     marks = omission_marks(result.trials, row.Index)
-    return [
+    cells = [
         format_metric(mean, row.unit) + (f" ({mark})" if mark else "")
         for mean, mark in zip((row.base, row.other), marks, strict=True)
     ]
+    return with_marks(cells, falls_behind(result.trials, row.Index))
 
 
 def _difference_text(row: Any) -> str:
@@ -212,7 +214,7 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     text = (
         f"Means over the seeds. A difference is {second} minus {first} (pp: percentage points), with its 95 % "
         "confidence interval if the seeds differ."
-    )
+    ) + backlog_note(falls_behind(result.trials, *changed))
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
     sections += differences_sections(result, result._metrics)
     if difference is not None:

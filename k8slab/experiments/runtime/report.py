@@ -90,6 +90,7 @@ def _facts(run: RunRecord) -> list[tuple[str, str]]:
     shown = bad_outcomes(run) or ["pending_p95", "cpu_requested_mean"]
     return [
         ("simulated time", format_duration(run.until_ns)),
+        *([("warm-up", format_duration(run._window.start_ns))] if run._window.start_ns else []),
         ("nodes", run.nodes_text().removesuffix(" nodes").removesuffix(" node")),
         ("pods arrived", f"{metrics['pods_arrived'][0]:,.0f}"),
         ("mean running pods", gap_number(metrics["running_mean"][0], is_whole=True)),
@@ -117,10 +118,10 @@ def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFram
     compared = () if against is None else against.trials.metrics
     dashes = ["-"] * (table.shape[1] - 2)
     rows = []
-    for name, (value, unit) in run.metrics.items():
+    for name, (value, _) in run.metrics.items():
         is_empty_table = name.endswith("_told") and not value
         if name not in compared and not is_empty_table:
-            rows.append([metric_label(name), format_metric(value, unit), *dashes])
+            rows.append([metric_label(name), run._metric_cell(name), *dashes])
     return pd.DataFrame([*table.to_numpy().tolist(), *rows], columns=table.columns)
 
 

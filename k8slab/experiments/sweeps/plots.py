@@ -15,8 +15,10 @@ from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.plotting.plot_names import wrap_name
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.figure_layout import spread_values
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
+from k8slab.analysis.trials.pairing import DOUBT_MARK
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
 from k8slab.domain.arrays import Floats, Ints
@@ -253,16 +255,19 @@ class _Section:
         self._fixed = describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1})
         # The recoveries without an elapsed time, which a loaded result may lack.
         self._unfinished = int(sweep.trials.omissions(metric).left_out[numbers].sum())
+        self._is_behind = falls_behind(sweep.trials, metric)[numbers]
         self._planned_runs = len(sweep.seeds)
 
     def runs_text(self, row: int, column: int) -> str:
-        """Return the number of runs behind a mean, if some are missing."""
+        """Return the number of runs behind a mean, if some are missing, and the mark of a growing backlog."""
         runs = self.runs[row, column]
-        return f"{runs:,} of {self._planned_runs:,} runs" if 0 < runs < self._planned_runs else ""
+        text = f"{runs:,} of {self._planned_runs:,} runs" if 0 < runs < self._planned_runs else ""
+        return f"{text} {DOUBT_MARK}".lstrip() if self._is_behind[row, column] else text
 
     def note(self, ax: Axes, detail: str = "") -> str:
         fixed = f"; {style.caveat(ax, f'{self._fixed}.')}" if self._fixed else "."
-        return f"{seeds_note(self.runs)}{detail}{fixed}{style.caveat(ax, unfinished_note(self._unfinished))}"
+        caveats = style.caveat(ax, unfinished_note(self._unfinished) + backlog_note(self._is_behind))
+        return f"{seeds_note(self.runs)}{detail}{fixed}{caveats}"
 
 
 def _with_metrics(sweep: Sweep) -> Sweep:
@@ -331,18 +336,21 @@ def _draw_cdf(sweep: Sweep, metric: str, combinations: Sequence[int], ax: Axes |
     run_counts = (omissions.used | omissions.lost).sum(axis=1)
     ax = style.new_axes(ax, 7.6, 4.2)
     legend_title, names = _legend_texts(sweep, _varied(sweep))
+    is_behind = falls_behind(sweep.trials, metric)
+    labels = with_marks(names, is_behind)
     for number, (color, shape) in zip(combinations, _looks(sweep, combinations), strict=True):
         ordered = np.sort(values[number][np.isfinite(values[number])])
         shares = 100 * np.arange(1, len(ordered) + 1) / max(run_counts[number], 1)
         # Each curve starts at 0 %.
         points = np.append(ordered[:1], ordered), np.append(np.zeros_like(shares[:1]), shares)
-        ax.step(*points, where="post", linewidth=1.4, label=names[number], color=color, linestyle=style.dashes(shape))
+        ax.step(*points, where="post", linewidth=1.4, label=labels[number], color=color, linestyle=style.dashes(shape))
     ax.set_ylim(-2, 102)
     style.thousands(ax.xaxis)
     style.legend(ax, legend_title)
     heading = style.sentence(sweep.heading(metric))
     unfinished = style.caveat(ax, unfinished_note(int(omissions.left_out[combinations].sum())))
     note = f"Over {counted(len(sweep.seeds), 'seed')}.{unfinished}"
+    note += style.caveat(ax, backlog_note(is_behind[list(combinations)]))
     return style.finish(ax, f"Distribution of {sweep.heading(metric)}", heading, "Share of runs (%)", note=note)
 
 

@@ -25,6 +25,9 @@ class Overview {
 
   draw() {
     const { variants, theme } = this.view;
+    const warmup = { start: 0, end: Math.max(...variants.map((variant) => variant.warmup)) };
+    const allRows = { top: 0, bottom: this.tracks.length * this.trackHeight };
+    if (warmup.end > this.scale.start) this.boxes.box(this.scale.clip(warmup), allRows, theme.faint, 0.18);
     const labels = this.tracks.map((track, number) => {
       const peaks = variants.map((variant) =>
         variant[track.key] ? peaksByPixel(variant[track.key], this.scale, variant.end) : [],
@@ -52,7 +55,8 @@ class Overview {
   describe({ x }) {
     const { variants, axis } = this.view;
     const at = this.scale.position(x);
-    const lines = [heading(`At ${axis.position(at)}`)];
+    const isWarmup = variants.some(({ warmup }) => at < warmup);
+    const lines = [heading(`At ${axis.position(at)}${isWarmup ? ", in the warm-up" : ""}`)];
     for (const variant of variants.filter(({ end }) => at <= end)) {
       const peak = (key) => formatNumber(peakBetween(variant[key], at, at + this.scale.perPixel));
       if (variants.length > 1) lines.push(heading(variant.name));

@@ -12,6 +12,7 @@ lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 lazy from matplotlib.patches import StepPatch
 
+from k8slab.analysis.runtime.window import warmup_words
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 lazy from k8slab.analysis import style
@@ -55,7 +56,7 @@ def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_leas
 def run_caption(run: RunRecord) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
     settings = run._settings
-    warmup = f" with a warm-up of {format_duration(run.warmup_ns)}" if run.warmup_ns else ""
+    warmup = warmup_words(run._window.start_s)
     return f"{settings.policy}, {run.nodes_text()}, {format_duration(run.until_ns)}{warmup}, seed {settings.seed}."
 
 
@@ -67,13 +68,13 @@ def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properti
     ax.autoscale_view()
 
 
-def shade_warmup(axes: Sequence[Axes], run: RunRecord) -> None:
+def shade_warmup(axes: Sequence[Axes], warmup_s: float) -> None:
     """Shade the warm-up on axes that share the time axis of the last."""
     labels = {f"Simulated time ({unit})": seconds for unit, seconds in UNIT_SECONDS.items()}
     unit_s = labels.get(axes[-1].get_xlabel())
-    if not run.warmup_ns or unit_s is None:  # A plot without data has no time axis.
+    if not warmup_s or unit_s is None:  # A plot without data has no time axis.
         return
-    end = run.warmup_ns / SECOND_NS / unit_s
+    end = warmup_s / unit_s
     for ax in axes:
         limits = ax.get_xlim()
         ax.axvspan(0, end, color=style.theme().faint, alpha=0.18, linewidth=0, zorder=1.5, gid="warm-up")
@@ -91,9 +92,8 @@ def over_time[**P, Drawn: Axes | Figure](
     @wraps(plot)
     def shaded(run: RunRecord, /, *args: P.args, **keywords: P.kwargs) -> Drawn:
         drawn = plot(run, *args, **keywords)
-        if run.warmup_ns:
-            axes = drawn.axes
-            shade_warmup(axes if isinstance(axes, list) else [axes], run)
+        axes = drawn.axes
+        shade_warmup(axes if isinstance(axes, list) else [axes], run._window.start_s)
         return drawn
 
     return shaded
@@ -102,4 +102,4 @@ def over_time[**P, Drawn: Axes | Figure](
 def draw_over_time(run: RunRecord, plot: Callable[[Axes], object], ax: Axes) -> None:
     """Draw a plot of a frame over simulated time, and shade the warm-up of its run."""
     plot(ax)
-    shade_warmup([ax], run)
+    shade_warmup([ax], run._window.start_s)
