@@ -19,6 +19,7 @@ from k8slab.analysis.reports.page import (
     section,
 )
 from k8slab.analysis.style import PaperFigure
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.figure import draw_question
 from k8slab.analysis.trials.remarks import other_outcomes_text
@@ -108,6 +109,7 @@ def means_figure(result: TrialResult, metric: str) -> Image:
 def means_section(result: TrialResult, metrics: Sequence[str]) -> Section:
     """Return the table of means."""
     text = "Means over the seeds, with 95 % confidence intervals where the seeds differ."
+    text += backlog_note(falls_behind(result.trials, *metrics))
     return section("Results", text, table=result.table(metrics))
 
 

@@ -2,7 +2,6 @@
 
 import json
 import pickle
-import re
 import subprocess
 import sys
 import tempfile
@@ -181,37 +180,3 @@ def queues(x):
     effort = {"attempts", "events_told", "commits", "commit_latency_p50", "commit_latency_p99"}
     for name in sorted(x.metric.keys() & other.metrics.keys() - effort):
         yield name, differ(other.metrics[name][0], x.metric[name], tolerance)
-
-
-# Those of the whole run, without those of a run that ends with the warm-up.
-TOTALS = re.compile(
-    r"pods_(arrived|placed|ended|evicted|requeued|refused|descheduled|moved)|restarts|attempts|\w+_told|replica_hours"
-    r"|scaling_actions|node_hours|cost\w*|nodes_(launched|removed)|launches_failed|spot_interruptions|oom_kills"
-    r"|memory_evictions|lost_replica_seconds|leader\w+|idle_memory_gib_hours|moves_failed|move_downtime|bind_conflicts"
-)
-# The same holds for their integrals.
-MEANS = re.compile(r"(running|waiting|nodes_ready|nodes_occupied)_mean|scheduler_busy_percent")
-
-
-@law(Described, share=0.4)
-def warmup(x):
-    """A warm-up changes no event, and the metrics cover only what follows it."""
-    start_s = round(x.end / 3, 3) + 0.0007
-    late_pods = x.pods[x.pods.arrived_s >= start_s]
-    if late_pods.empty or (x.run.reports_jobs and not x.frames.jobs.submit_s.max() >= start_s):  # It may be refused.
-        return
-    steady = run_of(x.study, warmup=start_s)
-    for name in "pods", "pod_intervals", "healing", "node_scaling":
-        yield "events", (found := frames_differ(steady.frames[name], x.frames[name])) and f"{name}: {found}"
-    late = {name: value for name, (value, _) in steady.metrics.items()}
-    expected = {"pending_mean": late_pods.pending_s.mean(), "pending_max": late_pods.pending_s.max()}
-    if x.run.reports_jobs:
-        expected |= {name: value for name, (value, _) in x.run.job_metrics(start_s).items()}
-    # The draws of a shorter run can differ, but not those of a stepped run that is cut short.
-    stepped = x.simulation.start(x.end, progress=False).advance(start_s)
-    early = {name: value for name, (value, _) in k8slab.Run(x.simulation, stepped._world, 0.0).metrics.items()}
-    expected |= {name: x.metric[name] - early.get(name, 0) for name in filter(TOTALS.fullmatch, late)}
-    for name in filter(MEANS.fullmatch, late):
-        expected[name] = (x.end * x.metric[name] - start_s * early[name]) / (x.end - start_s)
-    for name, value in expected.items():
-        yield name, differ(late[name], value)

@@ -5,8 +5,8 @@ from typing import Final
 import numpy as np
 
 from k8slab.analysis.jobs.job_frames import after_warmup
+from k8slab.analysis.runtime.replica_service import replicated_owners
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
-from k8slab.datasets import Workload
 from k8slab.domain.arrays import Floats
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -14,16 +14,17 @@ from k8slab.domain.metrics.run_metrics import BACKLOG_GROWS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.simulation.runtime.run_length import check_warmup
-from k8slab.simulation.workloads.specs import Job, PodStream
 from k8slab.units import format_duration
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 # Fewer arrivals show no trend.
 _LEAST_ARRIVALS: Final = 40
 # The backlog of the last quarter over that of the second. Steady growth from an empty queue gives 7/3. A much higher
-# ratio means that the backlog arose late, as in a peak or an outage.
+# ratio means that the backlog arose late: in a peak, in an outage, or because a large cluster took long to fill.
 _LEAST_GROWTH: Final = 1.5
-_MOST_GROWTH: Final = 8
+_LATE_GROWTH: Final = 8
+# A backlog that arose late must end with this share of its highest level. After a peak or an outage, it has fallen.
+_LEAST_FINAL_SHARE: Final = 0.97
 
 
 class SteadyStateReporter(Reporter):
@@ -36,17 +37,20 @@ class SteadyStateReporter(Reporter):
         if not run.simulation.warmup_ns or run.interrupted:
             return []
         check_warmup(run.simulation, run.until_ns)
-        # A service is measured over time, and needs no arrivals.
-        has_arrivals = any(isinstance(part, Workload | PodStream | Job) for part in run.simulation.parts)
-        if has_arrivals and not run._window.covers(run.history.arrived_ns).any():
-            arrived_ns = run.history.arrived_ns
-            last = format_duration(int(arrived_ns[arrived_ns < NEVER].max(initial=0)))
-            raise InputError(
-                f"a warm-up of {format_duration(run._window.start_ns)} leaves no arrivals: the last is at {last}. Shorten it"
-            )
         if run.reports_jobs:
             after_warmup(run.built_frames.jobs, run._window.start_ns)
+        arrived_ns = run.history.arrived_ns
+        if not run._window.covers(arrived_ns).any() and _needs_arrivals(run):
+            warmup = format_duration(run._window.start_ns)
+            last = format_duration(int(arrived_ns[arrived_ns < NEVER].max(initial=0)))
+            raise InputError(f"a warm-up of {warmup} leaves no arrivals: the last is at {last}. Shorten the warm-up")
         return []
+
+
+def _needs_arrivals(run: RunRecord) -> bool:
+    """Return False for a service, which is measured over time. Pods that exist from time 0 are its background."""
+    arrived_ns = run.history.arrived_ns[run.world.state.pod_owner < 0]
+    return not replicated_owners(run.world) or bool(((arrived_ns > 0) & (arrived_ns < NEVER)).any())
 
 
 def _waits(run: RunRecord) -> tuple[Floats, Floats]:
@@ -92,4 +96,8 @@ def backlog_grows(arrival_s: Floats, wait_s: Floats, start_s: float = 0.0) -> bo
     hidden = quarters[0] * start_s / last_s
     has_grown = quarters[3] - hidden > _LEAST_GROWTH * (quarters[1] - hidden)
     is_rising = (np.diff(quarters) > 0).all() and eighths[7] > eighths[6]
-    return bool(is_rising and has_grown and quarters[3] < _MOST_GROWTH * quarters[1])
+    if not (is_rising and has_grown):
+        return False
+    # The backlog at each arrival that waits. It can be highest only then.
+    backlog = np.arange(1, len(from_s) + 1) - np.sort(until_s).searchsorted(from_s, side="right")
+    return bool(quarters[3] < _LATE_GROWTH * quarters[1] or backlog[-1] >= _LEAST_FINAL_SHARE * backlog.max())

@@ -28,6 +28,6 @@ def with_marks(texts: Iterable[str], is_doubted: Iterable[bool]) -> list[str]:
     return [f"{text} {DOUBT_MARK}" if flag and not text.endswith(DOUBT_MARK) else text for text, flag in pairs]
 
 
-def backlog_note(is_behind: Mask) -> str:
+def backlog_note(is_behind: Iterable[bool]) -> str:
     """Return the explanation of the mark, after a space; empty if nothing has it."""
-    return f" {BACKLOG_NOTE}" if is_behind.any() else ""
+    return f" {BACKLOG_NOTE}" if any(is_behind) else ""

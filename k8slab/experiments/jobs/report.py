@@ -20,6 +20,7 @@ from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.runtime.input_summary import InputRow, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.trials import stacked
@@ -104,7 +105,8 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
 def _result_sections(comparison: QueueComparison) -> list[dict[str, Any]]:
     """Return the tables of metrics and differences. A resampled trace also gets a ranking and intervals."""
     names = list(dict.fromkeys(["jobs_completed", *comparison.main_metrics, *comparison._table_metrics()]))
-    sections = [section("Metrics", _metrics_text(comparison), table=metric_table(comparison, names))]
+    text = _metrics_text(comparison) + backlog_note(falls_behind(comparison.trials, *names))
+    sections = [section("Metrics", text, table=metric_table(comparison, names))]
     if comparison.trials.blocks:
         shown = leading_times(comparison.trials, "wait_p50")
         legend = f"Means over the samples, with 95 % confidence intervals. {comparison._table_note(shown)}"
@@ -162,11 +164,10 @@ def metric_table(comparison: QueueComparison, metrics: Iterable[str]) -> pd.Data
     """Return one row per metric: its label, and its mean under each queue policy as text."""
     first = next(iter(comparison.metrics.values()))
     label = (lambda name: comparison.trials.record(name).label) if WORKFLOW_JCT in first else metric_label
-    rows = [
-        [label(name), *(format_metric(mean, first[name][1]) for mean in comparison.built_summary[name])]
-        for name in metrics
-        if name in first
-    ]
+    rows = []
+    for name in filter(first.__contains__, metrics):
+        cells = [format_metric(mean, first[name][1]) for mean in comparison.built_summary[name]]
+        rows.append([label(name), *with_marks(cells, falls_behind(comparison.trials, name))])
     return pd.DataFrame(rows, columns=["metric", *comparison.metrics])
 
 

@@ -15,6 +15,7 @@ from k8slab.analysis.plotting.plot_names import lines_needed, wrap_name
 from k8slab.analysis.plotting.plot_namespace import bind
 from k8slab.analysis.reports.page import embed_plot, section
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, shade_warmup, time_unit
+from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.directions import ZERO
@@ -117,13 +118,14 @@ def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | N
     ax = style.new_axes(ax, 7.6, 4.6)
     means = result.trials.means([x, y]).set_axis(list(result.names))
     marks = [omission_marks(result.trials, metric) for metric in (x, y)]
-    for position, name in enumerate(means.index):
+    is_behind = falls_behind(result.trials, x, y)
+    for position, name in enumerate(with_marks(means.index, is_behind)):
         mark = marks[0][position] or marks[1][position]
         label = f"{name} ({mark})" if mark else name
         runs = {metric: result.trials.by_run(metric)[result.trials.variants == position] for metric in (x, y)}
         color = style.color(position)
         ax.scatter(runs[x], runs[y], s=14, color=color, alpha=0.45, linewidths=0, label=style.NO_LEGEND)
-        ax.scatter(means.loc[name, x], means.loc[name, y], s=80, color=color, label=label, zorder=3)
+        ax.scatter(means[x].iloc[position], means[y].iloc[position], s=80, color=color, label=label, zorder=3)
     best = means.loc[front].sort_values(x)
     front_label = "Pareto front" if len(best) > 1 else style.NO_LEGEND
     ax.plot(
@@ -135,6 +137,7 @@ def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | N
     ax.margins(x=0.06, y=0.12)
     seeds = counted(result.built_frame["seed"].nunique(), "seed")
     note = f"{format_duration(result.until_ns)} simulated, {seeds}. Small points are runs; large points are means."
+    note += style.caveat(ax, backlog_note(is_behind))
     title = f"Trade-off between {_name(result, y)} and {_name(result, x)}"
     x_label, y_label = style.sentence(result.heading(x)), style.sentence(result.heading(y))
     return style.finish(ax, title, x_label, y_label, note=note)

@@ -389,6 +389,10 @@ def _draw_tradeoff(sweep: Sweep, x: str, y: str, ax: Axes | None) -> Axes:
     note = seeds_note(np.append(across["seeds"][has_point], up["seeds"][has_point]))
     note += ", with 95 % confidence intervals." if len(sweep.seeds) > 1 else "."
     note += style.caveat(ax, f" Points are labeled with {setting}.") if has_labels else ""
+    is_behind = falls_behind(sweep.trials, x, y) & has_point.to_numpy()
+    for point in zip(across["mean"][is_behind], up["mean"][is_behind], strict=True):
+        style.mark_point(ax, point, DOUBT_MARK)
+    note += style.caveat(ax, backlog_note(is_behind))
     return style.finish(ax, title, style.sentence(sweep.heading(x)), style.sentence(sweep.heading(y)), note=note)
 
 
