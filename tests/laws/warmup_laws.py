@@ -10,8 +10,7 @@ from functools import cached_property
 import numpy as np
 
 import k8slab
-from tests.laws.evidence import differ, frames_differ
-from tests.laws.facts import Described
+from tests.laws.evidence import differ, exceeds, frames_differ
 from tests.laws.registry import law
 
 # These frames hold the totals of a reporter, and so they cover the same time as its metrics.
@@ -24,9 +23,13 @@ def values_of(run):
 
 
 class Split:
-    """The metrics of a `whole` run, of its `early` part, and of its `late` part, which a warm-up leaves."""
+    """The metrics of a `whole` run, of its `early` part, and of its `late` part, which a warm-up leaves.
 
-    def __init__(self, run, start_s):
+    If `is_settled`, the outcome of all that begins during the warm-up is known at its end.
+    """
+
+    def __init__(self, run, start_s, *, is_settled=False):
+        self.is_settled = is_settled
         self.run = run
         self.start_s = start_s
         self.end_s = run.until_ns / 1e9
@@ -45,6 +48,14 @@ class Split:
     def job_metrics(self):
         return {name: value for name, (value, _) in self.run.job_metrics(self.start_s).items()}
 
+    @cached_property
+    def has_started(self):
+        """Whether all workloads were up early in the warm-up. Otherwise the early run cannot judge their starts."""
+        pods = self.run.frames.pods.dropna(subset="workload")
+        first_s = self.run.frames.availability.query("serving > 0").groupby("workload").time_s.min()
+        times_s = [*pods.bound_s[pods.arrived_s < 1], *first_s.reindex(pods.workload.unique())]
+        return all(time_s < self.start_s / 2 for time_s in times_s)
+
     def differs(self, name, expected, tolerance=1e-5):
         """Compare a late metric. Some are omitted if they are 0."""
         return differ(self.late.get(name, 0), expected, tolerance)
@@ -54,8 +65,8 @@ class Split:
             if name not in TOTAL_FRAMES:
                 yield "events", (found := frames_differ(self.steady.frames[name], frame)) and f"{name}: {found}"
         for name in self.whole | self.late:
-            if check := rule_of(name):
-                yield name, check(self, name)
+            check = rule_of(name)
+            yield name, check(self, name) if check else "no rule says how a warm-up changes this metric"
 
 
 def rule(pattern):
@@ -96,8 +107,10 @@ def mean_over_time(x, name):
     return x.differs(name, weighted(x, name, x.end_s, x.start_s))
 
 
-@rule(r"unavailable_(after_start_)?mean")
+@rule(r"unavailable_(after_start_)?mean|unserved_replicas_percent")
 def mean_over_replica_hours(x, name):
+    if name != "unavailable_mean" and not x.has_started:
+        return ""
     if not (x.early.get("replica_hours") and x.late.get("replica_hours")):
         return ""
     return x.differs(name, weighted(x, name, x.whole["replica_hours"], x.early["replica_hours"]))
@@ -105,10 +118,12 @@ def mean_over_replica_hours(x, name):
 
 @rule(
     r"\S+_(requested|used)_mean|(overload|overload_after_start|unrequested_load|misrouted_traffic|downtime|cpu_throttled"
-    r"|nodes_overloaded|unserved_replicas|unserved_load|cordoned|image_miss|file_miss|cold_start)_percent"
+    r"|nodes_overloaded|unserved_load|cordoned|image_miss|file_miss|cold_start)_percent|response_time_p9\w+"
 )
 def share(x, name):
-    """A share of the whole run lies between those of its parts, and equals one only if it equals both."""
+    """A share or a percentile of the whole run lies between those of its parts, and equals one only with both."""
+    if name.startswith(("downtime", "overload_after_start")) and not x.has_started:
+        return ""
     early, whole, late = (part.get(name, 0) for part in (x.early, x.whole, x.late))
     if abs(early - whole) < 0.05 or np.isnan([early, late]).any():  # Varying loads are sampled.
         return ""
@@ -151,7 +166,7 @@ def of_recoveries(x, name):
 @rule(r"recoveries_of_false_alarms|recovery_mean_of_failures")
 def of_recoveries_by_cause(x, name):
     rows = x.rows("recoveries", "start_s")
-    is_false = rows.cause == "heartbeats"
+    is_false = rows.cause == "missed heartbeats"
     elapsed_s = rows.recovery_s.fillna(x.end_s - rows.start_s)
     return x.differs(name, is_false.sum() if name.endswith("alarms") else elapsed_s[~is_false].mean())
 
@@ -166,9 +181,57 @@ def of_descheduled_pods(x, name):
     return x.differs(name, x.rows("descheduled", "time_s").moved_back.sum())
 
 
-@rule(r"(quota|node)_wait_mean")
+@rule(r"(quota|node)_wait_mean|jobs_without_quota|kueue_preemptions")
 def of_kueue(x, name):
-    return x.differs(name, x.rows("kueue_jobs", "submit_s")[name.replace("mean", "s")].mean())
+    jobs, events = x.rows("kueue_jobs", "submit_s"), x.run.frames.kueue_events
+    counts = {
+        "jobs_without_quota": (jobs.state == "pending").sum(),
+        "kueue_preemptions": ((events.event == "preempt") & events.job.isin(jobs.job)).sum(),
+    }
+    return x.differs(name, counts[name] if name in counts else jobs[name.replace("mean", "s")].mean())
+
+
+@rule("detection_delay_mean|undetected_outages")
+def of_outages(x, name):
+    outages = x.rows("detections", "down_s")
+    delays_s = outages.found_s - outages.down_s
+    return x.differs(name, delays_s.mean() if name.endswith("mean") else delays_s.isna().sum())
+
+
+@rule(r"start_delay_\w+|fetched_gib")
+def of_starts(x, name):
+    items = x.rows("start_delays", "bound_s")
+    if name == "fetched_gib":
+        is_finished = (items.outcome == "fetched") & (items.kind != "container") & (items.ready_s <= x.end_s)
+        return x.differs(name, items.size_bytes[is_finished].sum() / 2**30)
+    item = items.kind + items.name  # Each start has one row of its first item.
+    starts = items[item == item.groupby(items.pod).transform("first")]
+    return x.differs(name, statistic(starts.start_s - starts.bound_s, name) if len(starts) else 0)
+
+
+@rule(r"commit_latency_\w+")
+def of_writes(x, name):
+    """No write waits longer than its commit. The frame lacks those that still wait at the end."""
+    commits = x.rows("commits", "committed_ns")
+    if commits.empty or (x.run.frames.leaderless.end_ns == x.run.until_ns).any():
+        return ""
+    return exceeds(x.late[name], (commits.committed_ns - commits.asked_ns).max() / 1e6)
+
+
+@rule(
+    r"failed_jobs|blocked_drains|replicas_given_up|spot_(pods_\w+|work_lost)|(completions|pods)_unfinished"
+    r"|pods_disrupted|resizes_unapplied|nodes_overfilled_by_policy"
+)
+def count_of_outcomes(x, name):
+    """These count by the start of an incident or a job, whose outcome may come after the warm-up."""
+    return total(x, name) if x.is_settled else exceeds(x.late.get(name, 0), x.whole.get(name, 0))
+
+
+@rule("backlog_grows")
+def backlog(x, name):
+    """It needs many arrivals, and some that wait."""
+    pods = x.rows("pods", "arrived_s")
+    return x.differs(name, 0) if len(pods) < 40 or not (x.run.reports_jobs or pods.pending_s.any()) else ""
 
 
 @rule(r"response_time_(mean|\w+_percent)")
@@ -178,7 +241,7 @@ def mean_over_requests(x, name):
     return x.differs(name, np.average(values, weights=bins.requests))
 
 
-@law(Described, share=0.4)
+@law(share=0.4)
 def warmup(x):
     start_s = round(x.end / 3, 3) + 0.0007
     if not (x.pods.arrived_s >= start_s).any() or (x.run.reports_jobs and not x.frames.jobs.submit_s.max() >= start_s):

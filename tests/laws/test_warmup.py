@@ -1,0 +1,122 @@
+"""Every metric has a rule in `warmup_laws`, and a study in which a warm-up changes it."""
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.analysis import Elasticity, Energy, ResponseTime, Traffic
+from k8slab.domain.metrics.run_metrics import DEFINITIONS
+from k8slab.domain.metrics.study_metrics import family_of
+from tests.laws.evidence import differ
+from tests.laws.facts import facts_of
+from tests.laws.studies import draw
+from tests.laws.warmup_laws import Split, rule_of
+from tests.support import bad_designs as bad
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+END_S = 3600
+# No event happens at this time.
+START_S = 1200.0007
+ZONE = "label:topology.kubernetes.io/zone"
+# Only replays have these. tests/analysis/runtime/test_steady_state.py checks them.
+OF_REPLAYS = {"unstarted_wait_max", "warmup_jobs_unfinished"}
+# With the studies below, these cover all metrics.
+SEEDS = []
+
+
+def nodes(count, cpu=4):
+    names = [f"n{number}" for number in range(count)]
+    return k8slab.Cluster.from_frame({"node": names, "cpu": cpu, "memory": "16Gi", ZONE: list("xxyy")[:count]})
+
+
+def pods(arrival_s, **columns):
+    table = {"pod": [f"p{row}" for row in range(len(arrival_s))], "cpu": 1, "memory": "1Gi", "arrival_s": arrival_s}
+    return k8slab.Workload.from_frame(table | columns)
+
+
+def measured_service():
+    load = pd.Series([1, 5.5, 2, 3, 1.5, 2.5], index=range(0, END_S, 600))
+    parts = [
+        sim.Deployment("web", {"cpu": 1}, limits={"cpu": 1}, replicas=2, load=load, startup="40s"),
+        sim.Deployment("db", {"cpu": 1}, replicas=4),
+        sim.Deployment("cache", {"cpu": 0, "memory": "1Gi"}, load=sim.Load(cpu=0.5)),
+    ]
+    flows = pd.DataFrame({"source": ["web"], "destination": "db", "bytes_per_second": 1e6})
+    reporters = [
+        Elasticity("web"),
+        ResponseTime("web", "20ms", "200ms"),
+        Energy({"node_type": ["*"], "idle_watts": 50, "max_watts": 200}, 300),
+        Traffic(flows, price_between_zones=0.02),
+    ]
+    return k8slab.Simulation(nodes(4), parts, autoscalers=[sim.HorizontalAutoscaler("web", 2, 8)], reporters=reporters)
+
+
+def early_and_late_incidents():
+    """Each of two Jobs fails in a drain, and each of two drains is blocked."""
+    jobs = [
+        sim.Job(f"job-{at}", {"cpu": 3}, durations=300, backoff_limit=0, at=at, spec={"nodeName": "n0"})
+        for at in (10, 1500)
+    ]
+    web = sim.Deployment("web", {"cpu": 1}, labels={"app": "web"}, spec={"nodeSelector": {ZONE[6:]: "y"}})
+    drains = [sim.Drain(node="n0", at=at, uncordon=100) for at in (70, 1560)]
+    drains += [sim.Drain(node="n2", at=at, uncordon=100) for at in (300, 2000)]
+    health = sim.Health(drains=drains, budgets=[sim.DisruptionBudget(workload="web", max_unavailable=0)])
+    return k8slab.Simulation(nodes(3), [*jobs, web, pods([5, 1300], duration_s=20, cpu=[9, 9])], health=health)
+
+
+def stuck_rollout():
+    update = sim.WorkloadUpdate("web", at=60, requests={"cpu": 9})
+    return k8slab.Simulation(nodes(1), sim.Deployment("web", {"cpu": 1}, replicas=2), updates=[update])
+
+
+def overfilled_node():
+    return k8slab.Simulation(nodes(1), pods([0, 0, 2000], cpu=3, duration_s=10), policy=bad.OVERFILLING)
+
+
+def overloaded_node():
+    workload = pods([0, 30, 2000, 2030], cpu=3, duration_s=[100, 60, 100, 20])
+    return k8slab.Simulation(nodes(1).with_overcommit(cpu=2), workload, usage="workloads", fixed_durations=True)
+
+
+def early_backlog():
+    """The waits grow until the last arrival, but few pods arrive after the warm-up."""
+    return k8slab.Simulation(nodes(1), pods(range(0, 1300, 10), duration_s=80))
+
+
+def tenants_with_deadlines():
+    arrival_s = [0, 0, 20, 30, 1500, 1500, 1600, 1700]
+    jobs = {"job": list("abcdefgh"), "submit_s": arrival_s, "duration_s": [200, 90, 50, 70, 300, 20, 80, 60]}
+    jobs |= {"tenant": list("uvuvuuvu"), "cpu": 4, "deadline_s": [at + 150 for at in arrival_s]}
+    _, workload = k8slab.datasets.load_trace(pd.DataFrame(jobs)).pool(processors=4)
+    return k8slab.Simulation(nodes(1), workload, queue="srtf")
+
+
+STUDIES = [
+    measured_service, early_and_late_incidents, stuck_rollout, overfilled_node, overloaded_node, early_backlog,
+    tenants_with_deadlines,
+]  # fmt: skip
+
+
+def splits():
+    for study in STUDIES:
+        yield study.__name__, Split(study().run(END_S, progress=False), START_S, is_settled=study is not early_backlog)
+    for seed in SEEDS:
+        facts = facts_of(draw(seed))
+        yield seed, Split(facts.run, round(facts.end / 3, 3) + 0.0007)
+
+
+def test_every_metric_has_a_rule():
+    examples = (name.replace("<name>", "").replace("<resource>", "cpu") for name in DEFINITIONS.keys() - OF_REPLAYS)
+    assert [name for name in examples if not rule_of(name)] == []
+
+
+@pytest.mark.long
+def test_warmup_changes_every_metric_by_its_rule():
+    violations, changed = [], set()
+    for study, x in splits():
+        violations += [f"{study}, {name}: {evidence}" for name, evidence in x.violations() if evidence]
+        changed |= {family_of(name) for name, value in x.whole.items() if differ(x.late.get(name, 0), value)}
+    assert violations == []
+    assert DEFINITIONS.keys() - changed == OF_REPLAYS
