@@ -10,7 +10,7 @@ from k8slab.domain.metrics.run_metrics import DEFINITIONS
 from k8slab.domain.metrics.study_metrics import family_of
 from tests.laws.evidence import differ
 from tests.laws.facts import facts_of
-from tests.laws.studies import draw
+from tests.laws.studies import FIRST_WITH_ACTIONS, draw
 from tests.laws.warmup_laws import Split, rule_of
 from tests.support import bad_designs as bad
 
@@ -20,10 +20,10 @@ END_S = 3600
 # No event happens at this time.
 START_S = 1200.0007
 ZONE = "label:topology.kubernetes.io/zone"
-# Only replays have these. tests/analysis/runtime/test_steady_state.py checks them.
-OF_REPLAYS = {"unstarted_wait_max", "warmup_jobs_unfinished"}
+# Only replays and runs to completion have these. tests/experiments/test_warmup.py checks them.
+OF_REPLAYS = {"jobs_stranded", "unstarted_wait_max", "warmup_jobs_unfinished"}
 # With the studies below, these cover all metrics.
-SEEDS = []
+SEEDS = [9, 25, 26, 32, 35, 50, 51, 54, 59, FIRST_WITH_ACTIONS + 3, FIRST_WITH_ACTIONS + 4]
 
 
 def nodes(count, cpu=4):
@@ -56,14 +56,16 @@ def measured_service():
 def early_and_late_incidents():
     """Each of two Jobs fails in a drain, and each of two drains is blocked."""
     jobs = [
-        sim.Job(f"job-{at}", {"cpu": 3}, durations=300, backoff_limit=0, at=at, spec={"nodeName": "n0"})
+        sim.Job(f"job-{at}", {"cpu": 3}, durations=300, backoff_limit=0, at=at, spec={"nodeSelector": {ZONE[6:]: "x"}})
         for at in (10, 1500)
     ]
     web = sim.Deployment("web", {"cpu": 1}, labels={"app": "web"}, spec={"nodeSelector": {ZONE[6:]: "y"}})
     drains = [sim.Drain(node="n0", at=at, uncordon=100) for at in (70, 1560)]
     drains += [sim.Drain(node="n2", at=at, uncordon=100) for at in (300, 2000)]
     health = sim.Health(drains=drains, budgets=[sim.DisruptionBudget(workload="web", max_unavailable=0)])
-    return k8slab.Simulation(nodes(3), [*jobs, web, pods([5, 1300], duration_s=20, cpu=[9, 9])], health=health)
+    return k8slab.Simulation(
+        nodes(3), [*jobs, web, pods([5, 1300], duration_s=20, cpu=[9, 9])], health=health, policy="first-fit"
+    )
 
 
 def stuck_rollout():
@@ -93,15 +95,55 @@ def tenants_with_deadlines():
     return k8slab.Simulation(nodes(1), workload, queue="srtf")
 
 
+def hungry_jobs():
+    usage = sim.Usage(memory=2.2)
+    requests = {"memory": "8Gi"}
+    jobs = [sim.Job(f"job-{at}", requests, durations=99, backoff_limit=0, usage=usage, at=at) for at in (10, 1500)]
+    return k8slab.Simulation(nodes(1), jobs, usage="workloads")
+
+
+def workflows():
+    """The second workflow is cut off by the end of the run, and so is the last."""
+    stages = {
+        "job": list("abcdefg"),
+        "workflow": list("ppqrrst"),
+        "depends_on": [None, "a", None, None, "d", None, None],
+    }
+    return k8slab.Simulation(
+        nodes(1), pods([0, 0, 50, 1500, 1500, 1600, 3500], duration_s=[10, 20, 9000, 30, 70, 5, 200], **stages)
+    )
+
+
+def shortage_of_nodes():
+    machine = sim.InstanceType(name="small", resources={"cpu": 1, "memory": "4Gi"}, price_per_hour=1)
+    group = sim.NodeGroup(name="pool", instance_type=machine, initial=1, min_size=1, max_size=3)
+    return k8slab.Simulation(
+        sim.cluster_of([group]),
+        pods([0, 5, 2000], duration_s=[400, 400, 50]),
+        autoscalers=[sim.ClusterAutoscaler([group])],
+        faults=[sim.UnavailableOfferings(at=0, duration=600)],
+    )
+
+
+def failed_move():
+    stepped = k8slab.Simulation(nodes(2), pods([0, 2000]), policy="first-fit").start(END_S).advance(60)
+    stepped.actions.move("p0", "n1")
+    stepped.actions.cordon("n1")
+    return stepped.finish().simulation
+
+
 STUDIES = [
     measured_service, early_and_late_incidents, stuck_rollout, overfilled_node, overloaded_node, early_backlog,
-    tenants_with_deadlines,
+    tenants_with_deadlines, hungry_jobs, workflows, shortage_of_nodes, failed_move,
 ]  # fmt: skip
+
+
+UNSETTLED = (early_backlog, workflows)
 
 
 def splits():
     for study in STUDIES:
-        yield study.__name__, Split(study().run(END_S, progress=False), START_S, is_settled=study is not early_backlog)
+        yield study.__name__, Split(study().run(END_S, progress=False), START_S, is_settled=study not in UNSETTLED)
     for seed in SEEDS:
         facts = facts_of(draw(seed))
         yield seed, Split(facts.run, round(facts.end / 3, 3) + 0.0007)

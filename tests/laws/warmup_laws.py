@@ -118,11 +118,13 @@ def mean_over_replica_hours(x, name):
 
 @rule(
     r"\S+_(requested|used)_mean|(overload|overload_after_start|unrequested_load|misrouted_traffic|downtime|cpu_throttled"
-    r"|nodes_overloaded|unserved_load|cordoned|image_miss|file_miss|cold_start)_percent|response_time_p9\w+"
+    r"|nodes_overloaded|unserved_load|cordoned|image_miss|file_miss|cold_start)_percent|response_time_(p9|throttled)\w+"
 )
 def share(x, name):
     """A share or a percentile of the whole run lies between those of its parts, and equals one only with both."""
     if name.startswith(("downtime", "overload_after_start")) and not x.has_started:
+        return ""
+    if name == "cordoned_percent" and len(x.run.frames.nodes.dropna(subset="removed_s")):  # It omits these nodes.
         return ""
     early, whole, late = (part.get(name, 0) for part in (x.early, x.whole, x.late))
     if abs(early - whole) < 0.05 or np.isnan([early, late]).any():  # Varying loads are sampled.

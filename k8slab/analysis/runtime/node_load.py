@@ -27,12 +27,15 @@ class NodeChanges(NamedTuple):
         """Return the sum over all nodes."""
         return StepFunction(self.at_ns, self.change)
 
-    def peaks(self, nodes: int) -> Ints:
-        """Return int64[nodes]: the highest value of each function, which starts at 0."""
+    def peaks(self, nodes: int, start_ns: int = 0) -> Ints:
+        """Return int64[nodes]: the highest value of each function from a time on. Each starts at 0."""
         order = self.node.argsort(kind="stable")
         node = self.node[order]
+        values = _sums_since(self.change[order], node.searchsorted(node))
+        is_early = self.at_ns[order] < start_ns
         peaks = np.zeros(nodes, dtype=np.int64)
-        np.maximum.at(peaks, node, _sums_since(self.change[order], node.searchsorted(node)))
+        np.add.at(peaks, node[is_early], self.change[order][is_early])
+        np.maximum.at(peaks, node[~is_early], values[~is_early])
         return peaks
 
     def outside(self, *outages: Outages) -> NodeChanges:

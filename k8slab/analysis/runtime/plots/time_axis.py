@@ -75,13 +75,17 @@ def shade_warmup(axes: Sequence[Axes], warmup_s: float) -> None:
     if not warmup_s or unit_s is None:  # A plot without data has no time axis.
         return
     end = warmup_s / unit_s
+    left, right = axes[-1].get_xlim()
+    if end <= left:  # A chart of some jobs can begin after the warm-up.
+        return
+    end = min(end, right)
     for ax in axes:
-        limits = ax.get_xlim()
-        ax.axvspan(0, end, color=style.theme().faint, alpha=0.18, linewidth=0, zorder=1.5, gid="warm-up")
-        ax.set_xlim(limits, auto=None)
-    axes[0].annotate(
+        ax.axvspan(max(left, 0), end, color=style.theme().faint, alpha=0.18, linewidth=0, zorder=1.5, gid="warm-up")
+        ax.set_xlim(left, right, auto=None)
+    label = axes[0].annotate(
         "warm-up", (end, 1), (-3, -3), ("data", "axes fraction"), "offset points", ha="right", va="top", size="small"
     )
+    label.set_in_layout(False)
 
 
 def over_time[**P, Drawn: Axes | Figure](
