@@ -220,9 +220,7 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
         _resampling_sentence(manifest["resampling"]) if "resampling" in manifest else "",
         *(paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in manifest["queues"]),
         _model_sentence([without_keys(manifest, idle), *manifest["queues"]]),
-        f"The metrics omit a warm-up: the jobs that were submitted in the first {format_duration(warmup)}."
-        if warmup
-        else "",
+        f"The metrics omit the jobs submitted in a warm-up of {format_duration(warmup)}." if warmup else "",
         *about.get("assumptions", ()),
         analysis_sentences(replay.trials, "queue policies"),
         checksum_sentence(manifest),

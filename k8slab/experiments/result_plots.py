@@ -74,7 +74,11 @@ class TrialPlots(PlotNamespace):
         note += style.caveat(ax, unfinished_note(int(trials.omissions(metric).left_out.sum())))
         is_behind = falls_behind(trials, metric)
         note += style.caveat(ax, backlog_note(is_behind))
-        labels = zip(with_marks(self._variant_names(metric), is_behind), omission_marks(trials, metric), strict=True)
+        labels = zip(
+            with_marks(self._variant_names(metric), is_behind, is_typeset=True),
+            omission_marks(trials, metric),
+            strict=True,
+        )
         names = [f"{name} ({mark})" if mark else name for name, mark in labels]
         return style.finish_rows(ax, names, heading, heading, note=note)
 

@@ -73,7 +73,7 @@ def test_replay_has_the_metrics_of_a_simulation_with_its_warmup(tmp_path):
     for shown in result, k8slab.load(tmp_path):
         assert STATED in shown.text
         assert "warm-up" in shown.methods()
-        assert is_shaded(shown.runs["sjf"].plot.shares())
+        assert is_shaded(shown.runs["sjf"].plot.tenant_shares())
 
 
 def test_jobs_that_never_start_count_apart_if_they_arrive_in_the_warmup():
@@ -167,7 +167,7 @@ def test_tables_and_plots_of_a_sweep_mark_the_variants_that_fall_behind():
     assert "the backlog grows" in result.to_latex()
     plot = result.plot
     for draw in plot, plot.means, plot.differences, plot.line, plot.cdf, lambda: plot.tradeoff(y="running_mean"):
-        marked = [text for text in texts_of(draw()) if "(*)" in text or "(∗)" in text]
+        marked = [text for text in texts_of(draw()) if "†" in text]
         assert any("backlog" in text for text in marked)
         assert any("backlog" not in text for text in marked)
     assert not any("backlog" in text for text in texts_of(plot.means("running_mean")))

@@ -62,7 +62,7 @@ def early_and_late_incidents():
     web = sim.Deployment("web", {"cpu": 1}, labels={"app": "web"}, spec={"nodeSelector": {ZONE[6:]: "y"}})
     drains = [sim.Drain(node="n0", at=at, uncordon=100) for at in (70, 1560)]
     drains += [sim.Drain(node="n2", at=at, uncordon=100) for at in (300, 2000)]
-    health = sim.Health(drains=drains, budgets=[sim.DisruptionBudget(workload="web", max_unavailable=0)])
+    health = sim.Health(drains=drains, budgets=[sim.DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     return k8slab.Simulation(
         nodes(3), [*jobs, web, pods([5, 1300], duration_s=20, cpu=[9, 9])], health=health, policy="first-fit"
     )

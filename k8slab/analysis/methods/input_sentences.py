@@ -45,6 +45,7 @@ lazy from k8slab.simulation.runtime.settings import RunInputs
 _MAX_NAMED: Final = 6
 # Other sentences state these settings in full.
 _STATED_ELSEWHERE: Final = (
+    "warmup",
     *("cluster", "parts", "policy", "queue", "seed"),
     *("faults", "health", "start_ready", "load_factor", "gpu_model", "usage", "loads", "startups"),
     "fixed_durations",

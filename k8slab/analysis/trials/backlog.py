@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from k8slab._typography import typeset
 from k8slab.analysis.frames.run_metrics import grows_with_backlog
 from k8slab.analysis.trials.pairing import DOUBT_MARK
 from k8slab.domain.arrays import Mask
@@ -22,10 +23,11 @@ def falls_behind(trials: Trials, *metrics: str) -> Mask:
     return np.asarray(trials.intervals(column)["mean"].to_numpy() >= 0.5)
 
 
-def with_marks(texts: Iterable[str], is_doubted: Iterable[bool]) -> list[str]:
+def with_marks(texts: Iterable[str], is_doubted: Iterable[bool], *, is_typeset: bool = False) -> list[str]:
     """Add the mark of an unreliable interval to some texts. A text that has the mark keeps it once."""
+    mark = typeset(DOUBT_MARK) if is_typeset else DOUBT_MARK
     pairs = zip(texts, is_doubted, strict=True)
-    return [f"{text} {DOUBT_MARK}" if flag and not text.endswith(DOUBT_MARK) else text for text, flag in pairs]
+    return [f"{text} {mark}" if flag and not text.endswith(mark) else text for text, flag in pairs]
 
 
 def backlog_note(is_behind: Iterable[bool]) -> str:

@@ -11,7 +11,7 @@ _NAMED_UNITS: Final = ("core-hours", "GPU-hours")
 _SYMBOLS: Final = {
     "percent": "%",
     "percentage points": "pp",
-    **dict.fromkeys((*_COUNTED, *_NAMED_UNITS, "ratio", "index", "money"), ""),
+    **dict.fromkeys((*_COUNTED, *_NAMED_UNITS, "ratio", "index", "flag", "money"), ""),
 }
 # The `work` of the guardrails that measure how late work is done, and not how much is left undone.
 LATE_JOBS: Final = "late pods and jobs"

@@ -266,7 +266,7 @@ class _Section:
 
     def note(self, ax: Axes, detail: str = "") -> str:
         fixed = f"; {style.caveat(ax, f'{self._fixed}.')}" if self._fixed else "."
-        caveats = style.caveat(ax, unfinished_note(self._unfinished) + backlog_note(self._is_behind))
+        caveats = style.caveat(ax, unfinished_note(self._unfinished) + backlog_note(self._is_behind.flat))
         return f"{seeds_note(self.runs)}{detail}{fixed}{caveats}"
 
 
@@ -391,7 +391,7 @@ def _draw_tradeoff(sweep: Sweep, x: str, y: str, ax: Axes | None) -> Axes:
     note += style.caveat(ax, f" Points are labeled with {setting}.") if has_labels else ""
     is_behind = falls_behind(sweep.trials, x, y) & has_point.to_numpy()
     for point in zip(across["mean"][is_behind], up["mean"][is_behind], strict=True):
-        style.mark_point(ax, point, DOUBT_MARK)
+        style.label_point(ax, DOUBT_MARK, point, style.theme().ink)
     note += style.caveat(ax, backlog_note(is_behind))
     return style.finish(ax, title, style.sentence(sweep.heading(x)), style.sentence(sweep.heading(y)), note=note)
 

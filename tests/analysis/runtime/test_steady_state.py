@@ -9,6 +9,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis import Reporter
 from k8slab.analysis.runtime.steady_state import backlog_grows
 from k8slab.errors import InputError
 
@@ -96,7 +97,17 @@ def test_warmup_that_leaves_no_time_or_no_arrivals_is_refused():
     pods = k8slab.Workload.from_frame(pd.DataFrame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "duration_s": 600}))
     with pytest.raises(InputError, match="leaves no arrivals"):
         k8slab.Simulation(NODE, pods, warmup="1m").run("completion")
-    assert k8slab.Simulation(NODE, sim.Deployment("web", {"cpu": 1}), warmup="1m").run("1h").warmup_ns == 60 * 10**9
+    service = k8slab.Simulation(NODE, sim.Deployment("web", {"cpu": 1}), warmup="15m").run("1h")
+    assert service.metrics["replica_hours"][0] == 0.75
+
+
+def test_reporter_reads_the_window():
+    class Late(Reporter):
+        def metrics(self, run):
+            return {"late": (int((run.frames.pods["arrived_s"] >= run.simulation.warmup).sum()), "count")}
+
+    whole, steady = (queue(0.5, warmup=warmup, reporters=[Late()]).run("1h").metrics for warmup in (None, "30m"))
+    assert steady["late"] == steady["pods_arrived"] < whole["late"] == whole["pods_arrived"]
 
 
 def test_stepped_run_keeps_the_warmup():

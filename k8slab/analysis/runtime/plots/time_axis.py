@@ -85,7 +85,7 @@ def shade_warmup(axes: Sequence[Axes], warmup_s: float) -> None:
     label = axes[0].annotate(
         "warm-up", (end, 1), (-3, -3), ("data", "axes fraction"), "offset points", ha="right", va="top", size="small"
     )
-    label.set_in_layout(False)
+    label.set(in_layout=False, bbox={"color": style.theme().background, "alpha": 0.7, "linewidth": 0, "pad": 1})
 
 
 def over_time[**P, Drawn: Axes | Figure](
