@@ -116,12 +116,12 @@ def workflows():
 
 def shortage_of_nodes():
     machine = sim.InstanceType(name="small", resources={"cpu": 1, "memory": "4Gi"}, price_per_hour=1)
-    group = sim.NodeGroup(name="pool", instance_type=machine, initial=1, min_size=1, max_size=3)
+    group = sim.NodeGroup(name="pool", instance_type=machine, initial=1, min_size=1, max_size=3, labels={"tier": "a"})
     return k8slab.Simulation(
         sim.cluster_of([group]),
         pods([0, 5, 2000], duration_s=[400, 400, 50]),
         autoscalers=[sim.ClusterAutoscaler([group])],
-        faults=[sim.UnavailableOfferings(at=0, duration=600)],
+        faults=[sim.UnavailableOfferings(at=0, duration=600, nodes={"tier": "a"})],
     )
 
 

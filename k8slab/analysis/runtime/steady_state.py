@@ -24,7 +24,7 @@ _LEAST_ARRIVALS: Final = 40
 _LEAST_GROWTH: Final = 1.5
 _LATE_GROWTH: Final = 8
 # A backlog that arose late must end with this share of its highest level. After a peak or an outage, it has fallen.
-_LEAST_FINAL_SHARE: Final = 0.97
+_LEAST_FINAL_SHARE: Final = 0.95
 
 
 class SteadyStateReporter(Reporter):

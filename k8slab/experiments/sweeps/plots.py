@@ -266,7 +266,7 @@ class _Section:
 
     def note(self, ax: Axes, detail: str = "") -> str:
         fixed = f"; {style.caveat(ax, f'{self._fixed}.')}" if self._fixed else "."
-        caveats = style.caveat(ax, unfinished_note(self._unfinished) + backlog_note(self._is_behind.flat))
+        caveats = style.caveat(ax, unfinished_note(self._unfinished) + backlog_note(self._is_behind.ravel()))
         return f"{seeds_note(self.runs)}{detail}{fixed}{caveats}"
 
 

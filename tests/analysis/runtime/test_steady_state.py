@@ -53,6 +53,9 @@ def test_rule_separates_overload_from_high_load_peaks_and_outages():
     assert flagged_share(0.8, swing=0.6) <= 0.02
     for outage in (0.1, 0.3), (0.45, 0.7), (0.8, 0.95):
         assert flagged_share(0.7, outage=outage) <= 0.02
+    # A large cluster takes long to fill, and then its backlog rises steadily.
+    arrival_s = np.arange(1000.0)
+    assert backlog_grows(arrival_s, (arrival_s - 400).clip(0) / 5)
     assert not backlog_grows(np.zeros(100), np.arange(100.0))
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import wraps
-from typing import Any, Concatenate, Final
+from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -88,19 +88,16 @@ def shade_warmup(axes: Sequence[Axes], warmup_s: float) -> None:
     label.set(in_layout=False, bbox={"color": style.theme().background, "alpha": 0.7, "linewidth": 0, "pad": 1})
 
 
-def over_time[**P, Drawn: Axes | Figure](
-    plot: Callable[Concatenate[RunRecord, P], Drawn],
-) -> Callable[Concatenate[RunRecord, P], Drawn]:
-    """Make a plot over simulated time shade the warm-up of its run."""
+def over_time[Plot: Callable[..., Axes | Figure]](plot: Plot) -> Plot:
+    """Make a plot over simulated time shade the warm-up of its run, which is its first argument."""
 
     @wraps(plot)
-    def shaded(run: RunRecord, /, *args: P.args, **keywords: P.kwargs) -> Drawn:
+    def shaded(run: RunRecord, *args: object, **keywords: object) -> Axes | Figure:
         drawn = plot(run, *args, **keywords)
-        axes = drawn.axes
-        shade_warmup(axes if isinstance(axes, list) else [axes], run._window.start_s)
+        shade_warmup(drawn.axes if isinstance(drawn, Figure) else [drawn], run._window.start_s)
         return drawn
 
-    return shaded
+    return cast("Plot", shaded)
 
 
 def draw_over_time(run: RunRecord, plot: Callable[[Axes], object], ax: Axes) -> None:
