@@ -110,7 +110,7 @@ def workflows():
         "depends_on": [None, "a", None, None, "d", None, None],
     }
     return k8slab.Simulation(
-        nodes(1), pods([0, 0, 50, 1500, 1500, 1600, 3500], duration_s=[10, 20, 9000, 30, 70, 5, 200], **stages)
+        nodes(1), pods([0, 0, 50, 1500, 1500, 1600, 3520], duration_s=[10, 490, 9000, 30, 70, 5, 200], **stages)
     )
 
 
