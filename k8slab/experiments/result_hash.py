@@ -15,17 +15,20 @@ import pandas as pd
 
 from k8slab.analysis.frames.added_metrics import ADDED_METRICS, added_after
 from k8slab.analysis.runtime.result_names import DISPLACED
+from k8slab.domain.metrics.run_metrics import BACKLOG_GROWS
 from k8slab.policies import Policy, gpu_policy_names
 
 HASH_VERSION: Final = 2
 # The column that names the implementation that made a run. It does not affect the results.
 _PATH: Final = "path"
+# Stored hashes do not cover the metrics that came later.
+_UNHASHED: Final = (*ADDED_METRICS, BACKLOG_GROWS)
 
 
 def result_hash(runs: pd.DataFrame, *others: pd.DataFrame) -> str:
     """Return the SHA-256 of a table of runs and of further tables, whatever the order of their columns."""
     # If a custom metric has the name of an added one, the added one has a prefix.
-    omitted = [DISPLACED + name if DISPLACED + name in runs else name for name in ADDED_METRICS]
+    omitted = [DISPLACED + name if DISPLACED + name in runs else name for name in _UNHASHED]
     tables = [runs.drop(columns=[_PATH, *omitted], errors="ignore"), *others]
     return _digest(table.sort_index(axis="columns") for table in tables)
 
