@@ -48,6 +48,7 @@ def has_recorded_hash(
         return bool(entry["sha256"] == result_hash(runs, *others))
     # The added metrics follow the path in a comparison, and the column "exact" in a suite, which has only one table.
     covered = runs.drop(columns=added_after(runs, _PATH if others else "exact"))
+    covered = covered.drop(columns=BACKLOG_GROWS, errors="ignore")
     return any(entry["sha256"] == _digest([table, *others]) for table in _with_earlier_paths(covered, policies))
 
 

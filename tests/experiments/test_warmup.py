@@ -15,6 +15,7 @@ from k8slab.analysis.reports import page
 from k8slab.cli import app
 from k8slab.errors import InputError
 from k8slab.experiments.jobs.comparison import QueueComparison
+from k8slab.experiments.result_hash import has_recorded_hash, result_entry
 from tests.analysis.runtime.test_steady_state import NODE, queue
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -87,6 +88,14 @@ def test_jobs_that_never_start_count_apart_if_they_arrive_in_the_warmup():
     assert (metrics["jobs_stranded"][0], metrics["warmup_jobs_unfinished"][0]) == (1, 2)
     (metrics,) = k8slab.replay(jobs, queues=[starving], processors=4, warmup=100, until=1000, **QUIET).metrics.values()
     assert metrics["unstarted_wait_max"][0] == 800
+
+
+def test_stored_hashes_of_suites_do_not_cover_the_backlog():
+    stored = pd.DataFrame({"exact": [True], "wait_mean": 5.0})
+    entry = result_entry(stored)
+    for recorded in entry, {"sha256": entry["sha256"]}:  # Earlier releases wrote no version.
+        assert has_recorded_hash(recorded, stored.assign(backlog_grows=1))
+        assert not has_recorded_hash(recorded, stored.assign(wait_mean=6.0))
 
 
 def test_backtest_leaves_the_warmup_out_of_its_own_columns(tmp_path):

@@ -288,7 +288,7 @@ def test_recovery_ends_when_the_replacement_serves_although_a_scale_up_is_under_
     tracker = _Tracker([Loss(10, 0, Cause.TAINT, 10, 10)])
     for kind, subject in [(_Kind.LOST, 0), (_Kind.REPLACEABLE, 0), (_Kind.BOUND, 7)]:
         tracker.handle(kind, subject)
-    tracker.end_instant(10, 30, desired=3, serving=2)
+    tracker.end_instant(10, counted_ns=20, desired=3, serving=2)
     tracker.handle(_Kind.SERVING, 7)
-    tracker.end_instant(30, 50, desired=4, serving=3)
+    tracker.end_instant(30, counted_ns=20, desired=4, serving=3)
     assert [(item.recovered_ns, item.lost_replica_ns) for item in tracker.recoveries] == [(30, 20)]
