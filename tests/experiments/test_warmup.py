@@ -16,7 +16,7 @@ from k8slab.cli import app
 from k8slab.errors import InputError
 from k8slab.experiments.jobs.comparison import QueueComparison
 from k8slab.experiments.result_hash import has_recorded_hash, result_entry
-from tests.analysis.runtime.test_steady_state import NODE, queue
+from tests.support.simulation.mmc_queue import NODE, queue
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 QUIET = {"workers": 1, "progress": False}

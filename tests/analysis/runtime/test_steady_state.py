@@ -12,15 +12,7 @@ from k8slab import simulation as sim
 from k8slab.analysis import Reporter
 from k8slab.analysis.runtime.steady_state import backlog_grows
 from k8slab.errors import InputError
-
-SERVERS = 4
-NODE = k8slab.Cluster.from_frame({"node": ["n"], "cpu": SERVERS, "memory": "64Gi"})
-SHAPE = k8slab.Workload.from_frame({"pod": ["task"], "cpu": 1, "memory": "1Gi"})
-
-
-def queue(load, **settings):
-    stream = sim.PodStream("task", SHAPE, sim.Poisson(100 / (SERVERS * load)), sim.Exponential(100))
-    return k8slab.Simulation(NODE, stream, policy="first-fit", **settings)
+from tests.support.simulation.mmc_queue import NODE, SERVERS, queue
 
 
 def waits_of(arrival_s, rng, outage=(0, 0)):
