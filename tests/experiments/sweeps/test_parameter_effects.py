@@ -75,7 +75,7 @@ def test_plots_and_report_name_the_parameters_that_matter():
     ax = result.plot(ax=Figure().subplots())
     assert (ax.get_xlabel(), ax.get_legend().get_title().get_text()) == ("c", "a")
     assert result.plot.means(ax=Figure().subplots()).get_yticklabels()[1].get_text() == "a=0, b=0, c=1"
-    assert "Latency by a, b and c" in result._report_html()
+    assert "Latency by a (0, 1), b (0, 1, 2) and c (0, 1)" in result._report_html()
 
 
 @pytest.mark.long
