@@ -24,7 +24,7 @@ _LEAST_ARRIVALS: Final = 40
 _LEAST_GROWTH: Final = 1.5
 _LATE_GROWTH: Final = 8
 # A backlog that arose late must end with this share of its highest level. After a peak or an outage, it has fallen.
-_LEAST_FINAL_SHARE: Final = 0.95
+_LEAST_FINAL_SHARE: Final = 0.97
 
 
 class SteadyStateReporter(Reporter):
@@ -36,9 +36,9 @@ class SteadyStateReporter(Reporter):
     def notices(self, run: RunRecord) -> list[Notice]:
         if not run.simulation.warmup_ns or run.interrupted:
             return []
-        check_warmup(run.simulation, run.until_ns)
         if run.reports_jobs:
-            after_warmup(run.built_frames.jobs, run._window.start_ns)
+            after_warmup(run.built_frames.jobs, run.simulation.warmup_ns)
+        check_warmup(run.simulation, run.until_ns)
         arrived_ns = run.history.arrived_ns
         if not run._window.covers(arrived_ns).any() and _needs_arrivals(run):
             warmup = format_duration(run._window.start_ns)

@@ -8,8 +8,9 @@ lazy from k8slab.simulation.runtime.world import World
 class WarmupMark:
     """Runs once, before all else in its time step, and changes nothing.
 
-    at_ns  : the end of the warm-up; None once it has passed
-    counts : the value of each counter then
+    at_ns          : the end of the warm-up; None once it has passed
+    counts         : the value of each counter then
+    preempted_jobs : how often a queue or Kueue had stopped each job then
     """
 
     name = "warm-up"
@@ -21,6 +22,7 @@ class WarmupMark:
         self._world = world
         self.at_ns: int | None = at_ns
         self.counts: Counter[str] = Counter()
+        self.preempted_jobs: Counter[int] = Counter()
 
     def next_ns(self, now_ns: int) -> int | None:
         return self.at_ns
@@ -32,6 +34,11 @@ class WarmupMark:
         if world.moves is not None:
             self.counts["moves"] = len(world.moves.bindings)
             self.counts["moves_failed"] = world.moves.failed
+        if (progress := world.parts.progress) is not None:
+            stopped = progress.preemptions.nonzero()[0].tolist()
+            self.preempted_jobs.update({job: int(progress.preemptions[job]) for job in stopped})
+        elif world.parts.kueue is not None:
+            self.preempted_jobs.update(world.parts.kueue.stopped)
         if world.unapplied_resizes is not None:
             self.counts["resizes_unapplied"] = world.unapplied_resizes.total()
         for _, caches in () if world.start_delays is None else world.start_delays.stages:

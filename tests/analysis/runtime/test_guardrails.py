@@ -200,9 +200,12 @@ def test_replay_counts_the_unfinished_jobs_of_its_warmup_and_preempted_pods():
     queues = ["fcfs", k8slab.QueuePolicy(allocate=short_jobs_only, name="mine"), "srtf"]
     frame = k8slab.replay(jobs, cluster, queues, warmup="10m", **QUIET).frame
     assert frame["jobs_unfinished"].tolist() == [0, 0, 0]
-    assert frame["warmup_jobs_unfinished"].tolist() == frame["pods_unfinished"].tolist() == [0, 2, 0]
+    assert frame["warmup_jobs_unfinished"].tolist() == [0, 2, 0]
+    assert frame["pods_unfinished"].tolist() == [0, 0, 0]
     assert frame["pods_disrupted"].tolist() == [0, 0, 2]
-    assert frame.columns[-1] == "warmup_jobs_unfinished"
+    assert frame.columns[-2:].tolist() == ["warmup_jobs_unfinished", "backlog_grows"]
+    later = k8slab.replay(jobs, cluster, ["srtf"], warmup=850, **QUIET).frame
+    assert later["pods_disrupted"].tolist() == [1]
 
 
 @pytest.mark.long
@@ -251,7 +254,7 @@ def test_new_columns_go_last_and_give_way():
     result = k8slab.backtest(k8slab.Simulation(NODES, web, reporters=[Own()]), scalers, until=1000, seeds=1, **QUIET)
     columns = list(result.frame)
     assert columns.index("replica_hours") < columns.index("own") < columns.index("unserved_replicas_percent")
-    assert columns[-3:] == ["k8slab.replica_hours", "downtime_percent", "scaling_actions"]
+    assert columns[-4:] == ["k8slab.replica_hours", "downtime_percent", "scaling_actions", "backlog_grows"]
     assert {"unserved_load_percent", "k8slab.replica_hours"} <= set(result.summary()["metric"])
 
 
