@@ -34,10 +34,10 @@ class SteadyStateReporter(Reporter):
         return {BACKLOG_GROWS: (int(backlog_grows(*_waits(run), run._window.start_s)), "flag")}
 
     def notices(self, run: RunRecord) -> list[Notice]:
-        if not run.simulation.warmup_ns or run.interrupted:
+        if not run.simulation._warmup_ns or run.interrupted:
             return []
         if run.reports_jobs:
-            after_warmup(run.built_frames.jobs, run.simulation.warmup_ns)
+            after_warmup(run.built_frames.jobs, run.simulation._warmup_ns)
         check_warmup(run.simulation, run.until_ns)
         arrived_ns = run.history.arrived_ns
         if not run._window.covers(arrived_ns).any() and _needs_arrivals(run):

@@ -73,8 +73,6 @@ def _end_of_pods(arrival_ns: Ints | None, run_ns: Ints | None, load_factor: floa
 
 def check_warmup(inputs: RunInputs, until_ns: int) -> None:
     """Raise InputError if the warm-up leaves nothing of a run."""
-    if 0 < until_ns <= inputs.warmup_ns:
-        raise InputError(
-            f"a warm-up of {format_duration(inputs.warmup_ns)} leaves nothing of a run of {format_duration(until_ns)}. "
-            "Shorten the warm-up, or lengthen the run"
-        )
+    if 0 < until_ns <= inputs._warmup_ns:
+        warmup, length = format_duration(inputs._warmup_ns), format_duration(until_ns)
+        raise InputError(f"a warm-up of {warmup} leaves nothing of a run of {length}. Shorten it, or lengthen the run")
