@@ -47,7 +47,7 @@ def suite_command(
     suite = load_suite(options["suite"])
     out = Path(options["out"])
     count = options["seeds"] if _is_given(context, "seeds") else suite.seeds
-    seeds = seed_range(options["seed"], count, options["workers"])
+    seeds = seed_range(options["seed"] or 0, count, options["workers"])
     with (
         EarlyAnswer(as_json=options["as_json"]) as early,
         result_folder(out, _FILES, no_report=options["no_report"]) as output,
