@@ -189,7 +189,7 @@ def test_replay_is_exact_only_if_nothing_is_drawn():
         result = k8slab.replay(TRACE, queues=["fcfs", "sjf"], load_factor=8, **settings)
         return result.differences(metric="jct_mean")["verdict"].item()
 
-    assert (verdict(), verdict(faults=FAULTS)) == ("lower", "too few seeds")
+    assert (verdict(), verdict(faults=FAULTS, seeds=1)) == ("lower", "too few seeds")
 
 
 @pytest.mark.long
@@ -255,7 +255,7 @@ def test_counterfactual_with_none_turns_a_feature_of_jobs_off():
 def test_counterfactual_names_what_differs_and_leads_with_the_changes():
     result = queued("fcfs", 8).counterfactual(queue="sjf")
     assert result.names == ("queue=fcfs", "queue=sjf")
-    assert re.match(r"Against fcfs, .*:\n.* lower with sjf", result.text)
+    assert re.match(r"Against fcfs, .*:\nThe backlog grows with fcfs.*\n.* lower with sjf", result.text)
     table, changed = result.table(), len(result.changed_metrics)
     assert table["metric"][0] == "mean JCT"
     assert result.frame.set_index("metric")["difference"].abs().gt(1e-9)[result.main_metrics].tolist() == [

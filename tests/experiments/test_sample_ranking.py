@@ -34,7 +34,7 @@ def compared(waits, own=None, doubts=(), **columns):
     for queue, wait_s in (own or {}).items():
         means.loc[queue, ["wait_mean", "total_wait_mean", "jct_mean"]] = wait_s, wait_s, wait_s + 100
     result = QueueComparison.__new__(QueueComparison)
-    result.frame, result.notices = frame, ()
+    result.frame, result.notices, result.warmup_ns = frame, (), 0
     result.runs = result.metrics = dict.fromkeys(waits)
     own_runs = {queue: {"metrics": means.loc[queue].to_dict(), "doubts": doubts} for queue in waits}
     result._about = {"deterministic": True, "blocks": 14, "own": own_runs}

@@ -68,7 +68,8 @@ def test_policy_that_trades_waits_for_delays_does_not_win_unnoticed():
 
     run = study(only_warm)
     assert "Pod y waited 1m" in run.explain("y").text
-    assert "mean start delay is 2m 30s higher" in run.counterfactual(policy="first-fit", progress=False).text
+    text = run.counterfactual(policy="first-fit", progress=False).text
+    assert "mean start delay is 2m 30s with first-fit, against 0" in text
     asked = k8slab.sweep(
         study, {"policy": [only_warm, "first-fit"]}, 1, metric="pending_mean", workers=1, progress=False
     )
