@@ -68,6 +68,7 @@ def test_texts_and_plots_state_the_warmup_and_the_backlog(tmp_path):
     run.save(tmp_path / "run")
     for result in run, k8slab.load(tmp_path / "run"):
         assert result.text.startswith("The backlog grew")
+        assert "before the end of the run cut their waits short" in result.text
         assert result.text.endswith("a warm-up of 1h.")
         assert "warm-up" in result.methods()
         (shade,) = (patch for patch in result.plot.timeline().patches if patch.get_gid() == "warm-up")
