@@ -28,6 +28,9 @@ WORKED = {
     "analysis/runtime/test_outcome_metrics.py": {
         "test_blocked_drains_are_those_that_began_and_never_finished": "blocked_drains",
     },
+    "analysis/runtime/test_steady_state.py": {
+        "test_rule_separates_overload_from_high_load_peaks_and_outages": "backlog_grows",
+    },
     "analysis/measures/test_elasticity.py": {
         "test_metrics_of_a_worked_case": (
             "<name>elasticity_under_accuracy <name>elasticity_over_accuracy <name>elasticity_under_timeshare "
