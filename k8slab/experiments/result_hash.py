@@ -38,13 +38,18 @@ def result_entry(runs: pd.DataFrame, *others: pd.DataFrame) -> dict[str, Any]:
     return {"sha256": result_hash(runs, *others), "hash_version": HASH_VERSION, "runs": len(runs)}
 
 
+def covers_paths(entry: Mapping[str, Any]) -> bool:
+    """Return whether the entry "result" of a manifest has a hash of version 1, which depends on the placement paths."""
+    return "hash_version" not in entry
+
+
 def has_recorded_hash(
     entry: Mapping[str, Any], runs: pd.DataFrame, *others: pd.DataFrame, policies: Sequence[Policy] = ()
 ) -> bool:
     """Return whether tables have the hash in the entry "result" of a manifest of any version."""
     if "sha256" not in entry:
         return False
-    if "hash_version" in entry:
+    if not covers_paths(entry):
         return bool(entry["sha256"] == result_hash(runs, *others))
     # The added metrics follow the path in a comparison, and the column "exact" in a suite, which has only one table.
     covered = runs.drop(columns=added_after(runs, _PATH if others else "exact"))

@@ -60,7 +60,16 @@ def test_rerun_rejects_another_workload():
 @pytest.mark.long
 def test_rerun_accepts_a_result_from_a_faster_path():
     again = k8slab.rerun(FOLDER / "gpus.json", *inputs("gpus"), progress=False)
-    assert again.frame["path"].tolist() == ["auto"]
+    assert again.frame["path"].tolist() == ["scan"]
+
+
+@pytest.mark.long
+@pytest.mark.compiled
+def test_rerun_of_a_modest_comparison_takes_the_paths_that_its_hash_covers():
+    cluster, workload = k8slab.Cluster.synthetic(30), k8slab.Workload.synthetic(600)
+    again = k8slab.rerun(FOLDER / "modest.json", cluster, workload, progress=False)
+    assert set(again.frame["path"]) == {"scan"}
+    assert set(k8slab.rerun(again.manifest(), cluster, workload, progress=False).frame["path"]) == {"auto"}
 
 
 @pytest.mark.long
