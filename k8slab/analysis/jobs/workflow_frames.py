@@ -115,7 +115,7 @@ def built_workflows(frames: RunFrames) -> pd.DataFrame:
 
 def omitted_workflows(run: RunRecord) -> int:
     """Return a code for the set of workflows that are too large for the cluster, or 0 if there are none."""
-    if "workflows_completed" not in run.built_in_metrics:
+    if not run.world.jobs.workflows.exist:
         return 0
     frame = built_workflows(run.built_frames)
     names = sorted(frame.loc[frame["status"] == "too_large", "workflow"])

@@ -31,7 +31,7 @@ class SteadyStateReporter(Reporter):
     """Reports a growing backlog, and refuses a warm-up that leaves nothing to measure."""
 
     def metrics(self, run: RunRecord) -> Metrics:
-        return {BACKLOG_GROWS: (int(backlog_grows(*_waits(run), run._window.start_s)), "flag")}
+        return {BACKLOG_GROWS: (int(run._falls_behind), "flag")}
 
     def notices(self, run: RunRecord) -> list[Notice]:
         if not run.simulation._warmup_ns or run.interrupted:
@@ -51,6 +51,11 @@ def _needs_arrivals(run: RunRecord) -> bool:
     """Return False for a service, which is measured over time. Pods that exist from time 0 are its background."""
     arrived_ns = run.history.arrived_ns[run.world.state.pod_owner < 0]
     return not replicated_owners(run.world) or bool(((arrived_ns > 0) & (arrived_ns < NEVER)).any())
+
+
+def has_growing_backlog(run: RunRecord) -> bool:
+    """Return whether the backlog of a live run grew after its warm-up."""
+    return backlog_grows(*_waits(run), run._window.start_s)
 
 
 def _waits(run: RunRecord) -> tuple[Floats, Floats]:
