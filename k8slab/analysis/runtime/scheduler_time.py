@@ -29,9 +29,9 @@ class SchedulerReporter(Reporter):
         conflicts, busy = 0, 0.0
         if (decisions := run.world.scheduler.decisions) is not None:
             log = decisions.log
-            conflicts = int(
-                ((np.array(log.outcome) == CONFLICT) & (np.array(log.end_ns) >= run._window.start_ns)).sum()
-            )
+            # The decision of a batch policy has several pods.
+            conflicting = np.array(log.decision)[np.array(log.outcome) == CONFLICT]
+            conflicts = int((np.array(log.end_ns)[conflicting] >= run._window.start_ns).sum())
             lengths_ns = run._window.clip(log.end_ns) - run._window.clip(log.start_ns)
             busy = float(lengths_ns.sum(dtype=np.float64)) / decisions.count / run._window.length_ns
         return {CONFLICTS: (conflicts, "count"), BUSY: (100 * busy, "percent")}

@@ -126,6 +126,15 @@ def test_two_schedulers_collide_on_the_last_room():
     assert run.frames.events.query("event == 'BindConflict'")["time_ns"].tolist() == [10**9]
 
 
+@pytest.mark.parametrize(("warmup", "conflicts"), [(None, 2), ("5s", 0)])
+def test_conflicts_of_a_batch_count_by_the_end_of_its_decision(warmup, conflicts):
+    """One decision gives three pods their nodes, and two of these are tainted before it ends."""
+    outages = sim.ListedFailures(events=[{"at": 0.5, "node": f"node-{row}", "effect": "not_ready"} for row in (0, 1)])
+    spread = k8slab.batch_policy(lambda pods, feasible: {pod: pod for pod in range(len(pods)) if feasible[pod, pod]})
+    simulation = _burst(3, policy=spread, schedulers=sim.Schedulers(1, "3s"), faults=[outages], warmup=warmup)
+    assert simulation.run("10s").metrics["bind_conflicts"][0] == conflicts
+
+
 @pytest.mark.parametrize(
     ("decision_time", "seconds"),
     [
