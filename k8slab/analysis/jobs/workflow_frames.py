@@ -14,6 +14,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.cluster.job_columns import WORKFLOW
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
 from k8slab.domain.notices import Notice
 from k8slab.simulation.workloads.specs import Job, PodStream
 from k8slab.units import counted
@@ -115,7 +116,9 @@ def built_workflows(frames: RunFrames) -> pd.DataFrame:
 
 def omitted_workflows(run: RunRecord) -> int:
     """Return a code for the set of workflows that are too large for the cluster, or 0 if there are none."""
-    if not run.world.jobs.workflows.exist:
+    # A live run would compute all its metrics to list them.
+    has_workflows = WORKFLOW_JCT in run.built_in_metrics if run._is_loaded else run.world.jobs.workflows.exist
+    if not has_workflows:
         return 0
     frame = built_workflows(run.built_frames)
     names = sorted(frame.loc[frame["status"] == "too_large", "workflow"])
