@@ -8,6 +8,7 @@ import pytest
 import scipy.stats
 
 import k8slab
+from k8slab._user_code.global_draws import GlobalDraws, global_generator
 from k8slab.errors import InputWarning
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["n"], "count": 40, "cpu": 64, "memory": "64Gi"})
@@ -63,3 +64,35 @@ def test_a_generator_of_k8slab_is_not_the_users_own():
 def test_a_sweep_that_draws_does_not_call_an_unseen_value_equal(draw, verdict):
     result = k8slab.sweep(lambda size, seed: 0 * draw(), {"size": [1, 2]}, seeds=10, workers=1, progress=False)
     assert result.differences({"size": 1})["verdict"].tolist() == [verdict]
+
+
+@pytest.fixture(params=[np.random.MT19937, np.random.PCG64])
+def numpy_generator(request):
+    """Give NumPy's global functions a new generator of each class."""
+    original = np.random.get_bit_generator()
+    np.random.set_bit_generator(request.param(1))
+    yield global_generator("RandomState")
+    np.random.set_bit_generator(original)
+
+
+@pytest.mark.parametrize("count", [1, 312, 624])
+@pytest.mark.parametrize("method", ["random", "normal"])
+def test_each_draw_from_numpy_is_noticed_and_can_be_taken_back(numpy_generator, method, count):
+    """312 floats use all words of a twister, and each second normal variate uses none."""
+    draw = getattr(numpy_generator, method)
+    for _ in range(4):
+        draws = GlobalDraws()
+        assert not draws.has_advanced
+        first = draw(size=count)
+        assert draws.has_advanced
+        draws.restore()
+        assert not draws.has_advanced
+        assert draw(size=count).tolist() == first.tolist()
+
+
+def test_a_sweep_attributes_a_draw_only_to_its_own_run():
+    def trial(size, seed):
+        return 0 * random.random() if size == 2 else 0
+
+    result = k8slab.sweep(trial, {"size": [1, 2, 3]}, seeds=10, workers=1, progress=False)
+    assert result.differences({"size": 1})["verdict"].tolist() == ["not distinguishable", "equal"]
