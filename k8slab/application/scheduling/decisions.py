@@ -48,7 +48,10 @@ class LateBinderPort(Protocol):
         """By pod, the proposals that could not be bound."""
 
     def version_at(self, journal_row: int) -> int:
-        """Return the version that the state had when its journal had this length."""
+        """Return the latest version whose changes include all rows of the journal from this one on.
+
+        The loop's bindings of one time are one change, even if a decision began between them.
+        """
 
     def propose(self, pod_rows: Ints, scheduler: int) -> Proposal:
         """Ask the policy for the nodes of pending pods."""

@@ -193,6 +193,34 @@ def test_pods_start_at_the_same_times(first_seed):
     assert mean_share_in_loop("start_delays", first_seed) > 0.2
 
 
+class Idle:
+    period = "1005s"
+
+    def reconcile(self, cluster, actions):
+        pass
+
+
+@pytest.mark.parametrize(("last_cpu", "node", "conflicts"), [(2, "b", 1), (1, "a", 0)])
+def test_open_decision_sees_a_later_binding_of_its_start_time(last_cpu, node, conflicts):
+    """Three of the last four pods are bound at 1000 s. A controller makes Python end the decision about the fourth."""
+    pods = 300
+    lengths = [0] * (pods - 1) + [5, 0]
+    table = {
+        "pod": [f"p{row}" for row in range(pods)],
+        "cpu": [1] * (pods - 1) + [last_cpu],
+        "memory": "1Gi",
+        "arrival_s": [*range(pods - 4), *[1000] * 4],
+        "duration_s": [1] * (pods - 4) + [50] * 4,
+    }
+    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi"})
+    settings = {"schedulers": sim.Schedulers(2, lambda: lengths.pop(0)), "controllers": [Idle()]}
+    simulation = k8slab.Simulation(cluster, k8slab.Workload.from_frame(table), policy="first-fit", **settings)
+    run = simulation.run("1100s", progress=False)
+    assert run.placement_paths[0].path == "fast-forward"
+    assert run.frames.pods["node"].tolist()[-4:] == ["a", "a", "a", node]
+    assert run.metrics["bind_conflicts"][0] == conflicts
+
+
 def first_fit(nodes, pods, feasible):
     return {0: int(feasible[0].argmax())} if feasible[0].any() else {}
 
