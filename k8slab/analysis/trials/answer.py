@@ -86,7 +86,7 @@ def _backlog_sentence(findings: Findings) -> str:
 def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequence[str] = ()) -> Findings:
     """Compare the variants with the baseline in each metric.
 
-    ranking : the names of the variants, best first, if not the first metric decides that
+    ranking : the variants of the first contrast by name, best first, if not its metric alone decides that
     """
     findings: Findings = []
     follows_curve = False
@@ -98,7 +98,8 @@ def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequen
         finding = curve_finding(contrast, significance, follows_curve=follows_curve)
         follows_curve = finding is not None
         if finding is None:
-            finding = named_finding(contrast, significance / len(contrast.groups()), ranking, is_first=not findings)
+            level_of_average = significance / len(contrast.groups())
+            finding = named_finding(contrast, level_of_average, () if findings else ranking, is_first=not findings)
             if not findings and not finding.is_tie:
                 finding = finding._replace(notes=[*finding.notes, _ties_with_best(contrast, ranking)])
         findings.append((contrast, finding))

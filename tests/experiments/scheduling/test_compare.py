@@ -514,6 +514,18 @@ def test_answer_compares_node_counts_if_all_pods_fit() -> None:
     assert result.ranked() == ["best-fit", "least-allocated"]
 
 
+def test_further_metrics_have_their_own_winners_beside_the_node_count() -> None:
+    cluster = k8slab.Cluster.from_frame({"count": [4], "cpu": 8, "memory": "32Gi"})
+    workload = k8slab.Workload.from_frame({"count": [4, 2], "cpu": [1, 8], "memory": "1Gi"})
+    metrics = ["nodes_used", "placed", "imbalance_percent"]
+    policies = ["first-fit", "best-fit", "worst-fit"]
+    result = compare(cluster, workload, policies, 1, order="given", metric=metrics, workers=1, progress=False)
+    nodes, placed, imbalance = result.text.splitlines()[1:4]
+    assert "worst-fit" not in nodes  # It leaves out both large pods.
+    assert placed.startswith("The number of pods placed is 33 % lower with worst-fit: 4 against 6.")
+    assert re.match("The imbalance is .* lower with worst-fit: 0 against", imbalance)
+
+
 def test_answer_states_that_no_pod_fits() -> None:
     cluster = k8slab.Cluster.synthetic(3)
     giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu (cores)": [1000, 1000], "memory": ["1Gi", "1Gi"]})
