@@ -6,6 +6,7 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from k8slab._signatures import signature_of
+from k8slab._user_code.fingerprint import slot_names
 from k8slab._user_code.source_code import loaded_values
 from k8slab._user_code.source_hash import code_hash
 
@@ -79,7 +80,7 @@ def class_attributes(owner: object) -> dict[str, Any]:
 
 def _attributes(owner: object) -> dict[str, Any]:
     """Return the attributes of an object, with its slots and the constants of its class."""
-    slots = [key for kind in type(owner).__mro__ for key in getattr(kind, "__slots__", ()) if hasattr(owner, key)]
+    slots = [key for key in slot_names(type(owner)) if hasattr(owner, key)]
     constants = {key: value for key, value in class_attributes(owner).items() if not hasattr(type(value), "__get__")}
     return {**constants, **{key: getattr(owner, key) for key in slots}, **getattr(owner, "__dict__", {})}
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab._signatures import field_types
-from k8slab._user_code.fingerprint import hash_of, is_library_object, stable_repr
+from k8slab._user_code.fingerprint import hash_of, is_library_object, slot_names, stable_repr
 from k8slab._user_code.source_code import KNOWN_PACKAGES, is_user_module
 
 _MAX_DEPTH: Final = 12
@@ -220,7 +220,7 @@ def _attributes_of(value: Any) -> dict[str, Any]:
         return {field.name: getattr(value, field.name, None) for field in fields(value)}
     if isinstance(value, tuple):
         return dict(zip(getattr(value, "_fields", ()), value, strict=False))
-    slots = [name for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ()) if hasattr(value, name)]
+    slots = [name for name in slot_names(type(value)) if hasattr(value, name)]
     attributes = {name: getattr(value, name) for name in slots} | getattr(value, "__dict__", {})
     return {name: item for name, item in attributes.items() if not name.startswith("_")}
 

@@ -1,10 +1,18 @@
 """The name and the hash of a user's algorithm, in every hook."""
 
+import argparse
+import array
+import collections
 import dataclasses
+import enum
 import functools
+import operator
 import pickle
 import re
+import threading
+from typing import NamedTuple
 
+import numpy as np
 import pytest
 
 import k8slab
@@ -164,3 +172,75 @@ def test_a_node_autoscaler_of_the_user_is_an_autoscaler():
     ]
     assert len(runs[0].frames.nodes) == 2
     assert runs[0].frames.nodes.equals(runs[1].frames.nodes)
+
+
+class Target(NamedTuple):
+    percent: int
+
+
+class PrivateSlot:
+    __slots__ = ("__gain",)
+
+    def __init__(self, gain):
+        self.__gain = gain
+
+
+class Prices(dict):
+    def __init__(self, price, discount):
+        super().__init__(cpu=price)
+        self.discount = discount
+
+
+def with_class_method(gain):
+    class Scaled:
+        @classmethod
+        def factor(cls):
+            return gain
+
+    return Scaled()
+
+
+def reading(value):
+    return lambda job: value
+
+
+VALUES = {
+    "command line": lambda number: argparse.Namespace(gain=number),
+    "pattern": lambda number: re.compile(f"gpu-{number}"),
+    "getter": operator.itemgetter,
+    "named tuple": Target,
+    "private slot": PrivateSlot,
+    "item of a dict": lambda number: Prices(number, 0),
+    "attribute of a dict": lambda number: Prices(0, number),
+    "class method": with_class_method,
+    "enum": lambda number: enum.Enum("Level", {"HIGH": number}).HIGH,
+    "built-in method": lambda number: {"cpu": number}.get,
+    "default of a dict": lambda number: collections.defaultdict(lambda: number),
+    "array": lambda number: array.array("i", [number]),
+    "polynomial": lambda number: np.polynomial.Polynomial([0, number]),
+    "vectorized": lambda number: np.vectorize(reading(number)),
+}
+
+
+@pytest.mark.parametrize("kind", VALUES)
+@pytest.mark.parametrize("is_read", [False, True])
+def test_hash_covers_each_kind_of_value(kind, is_read):
+    values = map(VALUES[kind], (1, 1, 2))
+    first, same, other = (Algorithm(reading(value) if is_read else value).sha256 for value in values)
+    assert first == same != other
+
+
+@pytest.mark.parametrize(
+    ("make", "use"),
+    [
+        (lambda: np.vectorize(abs, otypes=[float]), lambda function: function([1.0])),
+        (np.random.default_rng, lambda generator: generator.random()),
+        (lambda: iter([1, 2]), next),
+        (threading.Lock, lambda lock: lock.acquire()),
+    ],
+)
+def test_using_a_generator_or_a_resource_keeps_the_hash(make, use):
+    value = make()
+    before = Algorithm(reading(value)).sha256
+    use(value)
+    assert Algorithm(reading(value)).sha256 == before
