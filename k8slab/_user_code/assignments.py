@@ -1,16 +1,17 @@
 """Set the user's values: to undo what a run has changed, or to repeat what the user changed between its steps."""
 
+from array import array
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from types import FunctionType, SimpleNamespace
+from types import CellType, FunctionType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab._user_code.algorithm import Algorithm
 from k8slab._user_code.closures import copy_or_share
-from k8slab._user_code.fingerprint import SCALARS, wrapped_function
+from k8slab._user_code.fingerprint import SCALARS, hash_of, is_pandas, slot_names, wrapped_function
 from k8slab._user_code.global_draws import PythonGenerator
 from k8slab._user_code.run_code import content_hash
 from k8slab._user_code.source_code import assigned_names, loaded_values
@@ -26,21 +27,45 @@ def overwrite(target: Any, source: Any, originals: Mapping[int, Any] = frozendic
 
     originals : by the id of a part of the copy, the value to use instead
     """
+    if target is source:  # It could not be copied.
+        return True
+    if isinstance(target, FunctionType):
+        values = loaded_values(source)
+        for name in assigned_names(target) & values.keys():
+            _assign(target, name, originals.get(id(values[name]), values[name]))
+        return True
+    has_attributes = is_users(target) or isinstance(target, SimpleNamespace)
+    if has_attributes:
+        _overwrite_attributes(target, source, originals)
+    return _overwrite_contents(target, source, originals) or has_attributes
 
+
+def _overwrite_attributes(target: Any, source: Any, originals: Mapping[int, Any]) -> None:
+    if hasattr(target, "__dict__"):
+        _overwrite_contents(vars(target), vars(source), originals)
+    for name in slot_names(type(target)):
+        if hasattr(source, name):
+            part = getattr(source, name)
+            object.__setattr__(target, name, originals.get(id(part), part))
+        elif hasattr(target, name):
+            object.__delattr__(target, name)
+
+
+def _overwrite_contents(target: Any, source: Any, originals: Mapping[int, Any]) -> bool:
     def own(part: Any) -> Any:
         return originals.get(id(part), part)
 
     match target:
-        case FunctionType():
-            values = loaded_values(source)
-            for name in assigned_names(target) & values.keys():
-                _assign(target, name, own(values[name]))
         case np.ndarray() if target.shape == source.shape and target.dtype == source.dtype and target.flags.writeable:
             target[...] = source
         case np.random.Generator():
             target.bit_generator.state = source.bit_generator.state
+        case np.random.RandomState():
+            target.set_state(source.get_state(legacy=False))
         case PythonGenerator():
             target.setstate(source.getstate())
+        case bytearray() | array():
+            target[:] = source
         case list() | deque():
             target.clear()
             target.extend(map(own, source))
@@ -51,8 +76,9 @@ def overwrite(target: Any, source: Any, originals: Mapping[int, Any] = frozendic
             target.clear()
             for key, part in source.items():
                 target[own(key)] = own(part)
-        case _ if hasattr(target, "__dict__") and (is_users(target) or isinstance(target, SimpleNamespace)):
-            overwrite(vars(target), vars(source), originals)
+        case _ if is_pandas(target):
+            if not target.equals(source):
+                target.__setstate__(source.copy().__getstate__())
         case _:
             return False
     return True
@@ -93,7 +119,8 @@ class Edit:
                 _assign(variable.owner, variable.path[-1], value)
 
     def __str__(self) -> str:
-        return f"change {self.label} to the value with the checksum {content_hash(self.value)[:8]}"
+        checksum = hash_of([content_hash(self.value)])[:8]  # The content hash of a text is that text.
+        return f"change {self.label} to the value with the checksum {checksum}"
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Edit:
         return self
@@ -119,6 +146,7 @@ class EditRecorder:
                     self._targets.setdefault(variable.label, []).append((_Target(Algorithm(item).name, path), variable))
                 else:
                     unreachable.add(variable.label)
+        unreachable |= _ambiguous([entry for entries in self._targets.values() for entry in entries])
         for label in unreachable:
             self._targets.pop(label, None)
         self._latest = {label: [item.value for _, item in targets] for label, targets in self._targets.items()}
@@ -137,6 +165,23 @@ class EditRecorder:
             Edit(label, target, copy_or_share(value, {}), is_in_place=value is old)
             for (target, _), value, old in zip(targets, values, earlier, strict=True)
         ]
+
+
+def _ambiguous(targets: list[tuple[_Target, Variable]]) -> set[str]:
+    """Return the labels of the variables that share their target with another, as in two objects of one class."""
+    holders: dict[_Target, set[int]] = {}
+    for target, variable in targets:
+        holders.setdefault(target, set()).add(id(_holder(variable.owner, variable.path[-1])))
+    return {variable.label for target, variable in targets if len(holders[target]) > 1}
+
+
+def _holder(owner: Any, name: str) -> Any:
+    """Return the object, the closure's cell or the globals that an assignment changes."""
+    if not isinstance(owner, FunctionType):
+        return owner
+    if name in owner.__code__.co_freevars and owner.__closure__:
+        return owner.__closure__[owner.__code__.co_freevars.index(name)]
+    return owner.__globals__
 
 
 def _is_settable(variable: Variable, owners: list[Any], fixed: Collection[int]) -> bool:
@@ -160,9 +205,10 @@ def _read(variable: Variable) -> Any:
 
 
 def _assign(owner: Any, name: str, value: Any) -> None:
-    if not isinstance(owner, FunctionType):
+    holder = _holder(owner, name)
+    if holder is owner:
         object.__setattr__(owner, name, value)
-    elif name in owner.__code__.co_freevars and owner.__closure__:
-        owner.__closure__[owner.__code__.co_freevars.index(name)].cell_contents = value
+    elif isinstance(holder, CellType):
+        holder.cell_contents = value
     else:
-        owner.__globals__[name] = value
+        holder[name] = value

@@ -1,5 +1,6 @@
 """A run copies its controllers, and uses the user's other objects as they are."""
 
+import array
 import gc
 import threading
 import time
@@ -7,11 +8,12 @@ import weakref
 from contextlib import nullcontext
 
 import numpy as np
+import pandas as pd
 import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.errors import StateConflict
+from k8slab.errors import InputWarning, StateConflict
 
 CLUSTER = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 64, "memory": "64Gi"})
 WEB = sim.Deployment("web", {"cpu": 1}, replicas=4)
@@ -269,3 +271,126 @@ def test_experiments_repeat_a_change_between_steps(workers):
     assert [side["in_use"][0] for pair in pairs for side in pair] == [1] * 4
     backtest = k8slab.backtest(result.simulation, [Monitor(None)], until="5m", **options)
     assert backtest.frame["in_use"].tolist() == [1, 1]
+
+
+class Slotted:
+    __slots__ = ("__count",)
+
+    def __init__(self):
+        self.__count = 0
+
+    def advance(self):
+        self.__count += 1
+        return self.__count
+
+
+class Inheriting(Slotted):
+    __slots__ = ()
+
+
+class Table(dict):
+    count = 0
+
+    def advance(self):
+        self.count += 1
+        return self.count
+
+
+def add_to_first(items):
+    items[0] += 1
+    return items[0]
+
+
+def add_to_cell(frame):
+    frame.loc[0, "count"] += 1
+    return frame.loc[0, "count"]
+
+
+COUNTERS = {
+    "slots": (Slotted, Slotted.advance),
+    "inherited slots": (Inheriting, Slotted.advance),
+    "attribute of a dict": (Table, Table.advance),
+    "bytearray": (lambda: bytearray(1), add_to_first),
+    "array": (lambda: array.array("i", [0]), add_to_first),
+    "series": (lambda: pd.Series([0]), add_to_first),
+    "frame": (lambda: pd.DataFrame({"count": [0]}), add_to_cell),
+    "generator": (lambda: np.random.RandomState(1), lambda generator: generator.random()),
+}
+
+
+@pytest.mark.parametrize("kind", COUNTERS)
+def test_a_run_that_starts_again_resets_each_kind_of_state(kind):
+    make, advance = COUNTERS[kind]
+
+    class Counting:
+        def __init__(self):
+            self.counter = make()
+
+        def score(self, free_cpu_milli, score):
+            score[:] = 0 * advance(self.counter)
+
+    jobs = k8slab.Workload.from_frame({"count": [27], "cpu": 64, "memory": "1Gi", "arrival_s": 0, "duration_s": 28_800})
+    plugin = Counting()
+    counter = plugin.counter
+    inputs = simulation(plugin, workload=jobs).replaced(faults=[sim.NodeFailures(mtbf="100000d", repair="1m")])
+    inputs.run("completion", progress=False)
+    plain = make()
+    expected = [advance(plain) for _ in range(28)]
+    assert plugin.counter is counter
+    assert advance(counter) == expected[-1]
+
+
+class Weighted:
+    def __init__(self, weight):
+        self.weight = weight
+
+    def score(self, free_cpu_milli, score):
+        score[:] = self.weight * free_cpu_milli
+
+
+class OtherWeighted(Weighted):
+    pass
+
+
+def run_with_changed_weight(first, second):
+    scores = [k8slab.score_plugin(item.score, name=name) for name, item in (("one", first), ("two", second))]
+    policy = k8slab.policy("first-fit").with_score(scores[0]).with_score(scores[1])
+    run = k8slab.Simulation(CLUSTER, sim.Deployment("web", {"cpu": 1}), policy=policy).start("5m", progress=False)
+    run.advance("1m")
+    first.weight = -5
+    run.actions.scale("web", 3)
+    return run.finish()
+
+
+def test_a_change_in_one_of_two_objects_is_repeated_only_in_that_one():
+    run = run_with_changed_weight(Weighted(1), OtherWeighted(2))
+    assert nodes(run.counterfactual(seed=1, progress=False).other) == nodes(run) == "aaa"
+
+
+def test_a_change_that_fits_two_objects_is_not_recorded():
+    run = run_with_changed_weight(Weighted(1), Weighted(2))
+    with pytest.warns(InputWarning, match="Weighted.weight changed. That was not recorded"):
+        run.counterfactual(seed=1, progress=False)
+    assert "change" not in str(run.manifest()["actions"])
+
+
+def test_a_manifest_has_only_the_checksum_of_a_changed_text():
+    def actions(token):
+        plugin = RoundRobin("first")
+        run = k8slab.Simulation(CLUSTER, WEB, policy=k8slab.score_plugin(lambda score: score.fill(len(plugin.table))))
+        run = run.start("5m", progress=False).advance("1m")
+        plugin.table = token
+        return str(run.finish().manifest()["actions"])
+
+    assert "RoundRobin.table" in actions("hunter2-a")
+    assert "hunter" not in actions("hunter2-a")
+    assert actions("hunter2-a") == actions("hunter2-a") != actions("hunter2-b")
+
+
+def test_repeating_a_change_leaves_a_dict_that_has_no_copy():
+    table = {"weight": 1, "numbers": (number for number in range(3))}
+    run = k8slab.Simulation(CLUSTER, WEB, policy=k8slab.score_plugin(lambda score: score.fill(table["weight"])))
+    run = run.start("5m", progress=False).advance("1m")
+    table["weight"] = 2
+    run.finish().counterfactual(seed=1, progress=False)
+    assert table["weight"] == 2
