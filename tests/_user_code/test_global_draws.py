@@ -96,3 +96,19 @@ def test_a_sweep_attributes_a_draw_only_to_its_own_run():
 
     result = k8slab.sweep(trial, {"size": [1, 2, 3]}, seeds=10, workers=1, progress=False)
     assert result.differences({"size": 1})["verdict"].tolist() == ["not distinguishable", "equal"]
+
+
+def reseeding(size, seed):
+    random.seed(seed)
+    return 0 * random.random()
+
+
+def constant(size, seed):
+    return 0 * seed
+
+
+@pytest.mark.parametrize(("trial", "verdict"), [(reseeding, "not distinguishable"), (constant, "equal")])
+def test_a_sweep_that_sets_the_global_seed_draws_in_every_combination(trial, verdict):
+    """The runs of one seed all leave the generator in the same state."""
+    result = k8slab.sweep(trial, {"size": [1, 2, 3]}, seeds=10, workers=1, progress=False)
+    assert result.differences({"size": 3})["verdict"].tolist() == [verdict] * 2
