@@ -285,6 +285,26 @@ def test_ctrl_c_leaves_a_consistent_partial_run(feature):
     assert 40 < caught.value.partial.metrics["pods_placed"][0] < 110
 
 
+def stop_at_once():
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("feature", ["schedulers", "start_delays"])
+def test_interrupt_in_a_function_that_is_ahead_of_the_state_leaves_no_run(feature):
+    calls, on_call = at_call(100, stop_at_once)
+    with pytest.raises(Interrupted, match="in the middle of a time step") as caught:
+        with_hook(feature, on_call).run("completion", progress=False)
+    assert len(calls) == 100
+    assert caught.value.partial is None
+
+
+def test_interrupt_in_a_batch_policy_leaves_the_run_so_far():
+    _, on_call = at_call(100, stop_at_once)
+    with pytest.raises(Interrupted) as caught:
+        with_hook("batch", on_call).run("completion", progress=False)
+    assert 40 < caught.value.partial.metrics["pods_placed"][0] < 100
+
+
 def test_code_of_two_settings_keeps_its_order_in_single_steps():
     schedulers = sim.Schedulers(decision_time=lambda: 0.1)
 
