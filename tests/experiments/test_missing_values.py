@@ -42,7 +42,7 @@ def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
         f"Note: 3 of 10 runs with risky have no {lack} and are left out.",
     ]
     assert result.summary()["seeds"].tolist() == [10, 7]
-    assert result.differences()["verdict"].tolist() == ["not distinguishable"]
+    assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
     assert "7 of 10 runs" in result.to_latex()
     assert f"Warning: 3 of 10 runs with setting=risky have no {lack} for recovery s" in result.to_latex()
@@ -63,7 +63,7 @@ def test_setting_does_not_win_by_raising_errors():
     with pytest.warns(RuntimeWarning, match="3 of 20 runs failed"):
         result = sweep_of(recovering("no number"), seeds=10)
     assert "is not ranked with risky.\nNote: 3 of 20 runs failed." in result.text
-    assert result.differences()["verdict"].tolist() == ["not distinguishable"]
+    assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
 
 
@@ -84,7 +84,7 @@ def test_setting_does_not_win_by_unfinished_recoveries():
     result = sweep_of(lambda setting, seed: recoveries(*((9 + seed, 0) if setting == "safe" else (seed, 1))), seeds=6)
     assert "is not ranked with risky" in result.text
     assert "6 unfinished recoveries with risky are left out." in result.text
-    assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["not distinguishable"]
+    assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["not ranked"]
 
 
 @pytest.mark.long
@@ -124,5 +124,5 @@ def test_counterfactual_counts_the_pairs_behind_a_difference():
     result = Counterfactual(run, run, pairs)
     with pytest.warns(InputWarning, match="delay is NaN in 1 run"):
         row = result.frame.iloc[0]
-    assert row[["other", "difference", "pairs", "verdict"]].tolist() == [1, -12, 7, "not distinguishable"]
+    assert row[["other", "difference", "pairs", "verdict"]].tolist() == [1, -12, 7, "not ranked"]
     assert "1 of 8 runs with the alternative has no value" in result.text

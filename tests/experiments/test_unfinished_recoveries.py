@@ -70,12 +70,12 @@ def test_settings_that_were_both_cut_off_are_compared():
 @pytest.mark.parametrize("second", [lambda seed: ([], [20]), lambda seed: ([100 + seed], [2])], ids=["never", "short"])
 def test_setting_cannot_win_by_its_unfinished_recoveries(second):
     text, differences = compare(fast, second)
-    assert differences["verdict"].tolist() == ["not distinguishable"]
+    assert differences["verdict"].tolist() == ["not ranked"]
     assert "is not ranked with second" in text
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("real_s", "verdict"), [(100, "not distinguishable"), (40, "lower")])
+@pytest.mark.parametrize(("real_s", "verdict"), [(100, "not ranked"), (40, "lower")])
 def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verdict):
     def measure(false_alarms, seed):
         failure_s = (real_s if false_alarms else 100) + seed
@@ -138,7 +138,7 @@ def test_result_without_elapsed_times_keeps_its_veto():
         return {"recovery_mean": setting + seed, "recoveries_unfinished": int(seed == 0 and setting == 400)}
 
     result = k8slab.sweep(measure, {"setting": [100, 400]}, seeds=8, metric="recovery_mean", **QUIET)
-    assert result.differences()["verdict"].tolist() == ["not distinguishable"]
+    assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert "is not ranked with setting=400" in result.text
     assert "1 unfinished recovery with setting=400 is left out" in result.text
 

@@ -128,7 +128,7 @@ def test_stranded_jobs_are_counted():
 def test_queue_that_strands_more_jobs_is_not_ranked(metric):
     queues = {"all": "fcfs", "short": k8slab.QueuePolicy(allocate=short_only)}
     result = k8slab.replay(jobs([900, 60, 60]), nodes(), queues, metric=metric, **QUIET)
-    assert result.differences()["verdict"].tolist() == ["not distinguishable"]
+    assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.trials.omissions(metric).ranked.tolist() == [True, False]
     assert "is not ranked with short." in result.text
     assert "1 stranded job with short" in result.text
@@ -144,7 +144,7 @@ def test_variants_that_strand_as_many_jobs_are_compared():
     result = k8slab.sweep(trial, {"endless": [False, True], "queue": ["fcfs", "sjf"]}, 6, **QUIET)
     assert result.means("jobs_stranded")["jobs_stranded"].tolist() == [0, 0, 1, 1]
     assert result.differences({"queue": "fcfs"}, "jct_mean")["verdict"].tolist() == ["lower", "lower"]
-    assert set(result.differences({"endless": False}, "jct_mean")["verdict"]) == {"not distinguishable"}
+    assert set(result.differences({"endless": False}, "jct_mean")["verdict"]) == {"not ranked"}
 
 
 # -- guardrails
@@ -357,11 +357,22 @@ def test_only_variants_that_omit_the_same_workflows_are_ranked(tmp_path, undrawn
         workflows_on, {"cluster": list(CLUSTERS)}, 6, metric="workflow_jct_mean", out=tmp_path, **QUIET
     )
     for result in fresh, k8slab.load(tmp_path):
-        assert result.differences()["verdict"].tolist() == ["lower", "not distinguishable"]
+        assert result.differences()["verdict"].tolist() == ["lower", "not ranked"]
         assert "cannot be compared" in result.text
+        rows = result.table().set_index("cluster")[["difference", "verdict"]]
+        assert rows.loc["deep"].tolist() == ["n/a", "not ranked"]
+        assert rows.loc["wider"].tolist() == ["-500", "lower (exact)"]
+    assert "not significant" not in fresh.plot().figure.get_supxlabel()
 
 
 @pytest.mark.long
-def test_counterfactual_does_not_rank_other_workflows():
-    result = workflows_on("wide").counterfactual(cluster=workflows_on("deep").simulation.cluster, seeds=2, **QUIET)
-    assert result.trials.differences_from(None, "workflow_jct_mean")["verdict"].tolist() == ["not distinguishable"]
+def test_counterfactual_does_not_rank_other_workflows(tmp_path, undrawn):
+    fresh = workflows_on("wide").counterfactual(cluster=workflows_on("deep").simulation.cluster, seeds=2, **QUIET)
+    fresh.save(tmp_path)
+    for result in fresh, k8slab.load(tmp_path):
+        assert result.trials.differences_from(None, "workflow_jct_mean")["verdict"].tolist() == ["not ranked"]
+        assert result.frame.set_index("metric").loc["workflow_jct_mean", "verdict"] == "not ranked"
+        focused = result.focus("workflow_jct_mean")
+        assert "cannot be ranked" in focused.text
+        for table in focused.table(), result.table("workflow_jct_mean"):
+            assert table[["difference", "verdict"]].iloc[-1].tolist() == ["n/a", "not ranked"]

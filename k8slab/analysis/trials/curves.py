@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.analysis.trials.amounts import change
-from k8slab.analysis.trials.contrast import Contrast
+from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
 from k8slab.analysis.trials.findings import HEDGE, Finding, scope_text, sentence
 from k8slab.analysis.trials.labels import label_text
 from k8slab.analysis.trials.pairing import Pairing
@@ -221,7 +221,9 @@ def _shape(contrast: Contrast, curve: Ints, significance: float | None) -> _Shap
 def _is_unclear_in_table(contrast: Contrast, first: int, second: int) -> bool:
     """Return whether one variant is the baseline of the other, and their corrected test found no difference."""
     compared = [one for one, other in ((first, second), (second, first)) if contrast.baselines[one] == other]
-    unclear = ["not distinguishable"] if contrast.lacks_pairs else ["not distinguishable", "too few seeds"]
+    unclear = ["not distinguishable", NOT_RANKED]
+    if not contrast.lacks_pairs:
+        unclear.append("too few seeds")
     return any(contrast.verdict(int(variant)) in unclear for variant in compared)
 
 

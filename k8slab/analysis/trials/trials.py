@@ -300,8 +300,8 @@ class Trials:
         if further := len(findings) - len(shown):
             shown.append(f"values are also missing in {counted(further, 'further metric')}")
         message = (
-            f"{'; '.join(shown)}. The means leave out those runs, so a variant that lacks them is not ranked, and its "
-            "differences are not distinguishable. Give each run a finite value, such as an upper bound."
+            f"{'; '.join(shown)}. The means leave out those runs, so a variant that lacks them is not ranked. "
+            "Give each run a finite value, such as an upper bound."
         )
         emit_warnings([Notice("missing-metric", message, len(findings))])
 
@@ -505,7 +505,7 @@ class Trials:
         for variant, gap in gaps.items():
             is_flattered = gap.distinguishable and omissions.flatters_either(variant, baselines[variant])
             if omit_other_runs[variant] or (lacks_worst[variant] and gap.verdict != "equal") or is_flattered:
-                gaps[variant] = replace(gap, p_value=np.nan, verdict="not distinguishable")
+                gaps[variant] = replace(gap, p_value=np.nan, verdict="not ranked")
             elif gap.verdict == "equal" and self._is_unseen_harm(metric, [variant, baselines[variant]]):
                 gaps[variant] = gap.as_unseen()
         return gaps

@@ -12,6 +12,7 @@ from k8slab._user_code.user_values import is_users
 from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
+from k8slab.analysis.trials.contrast import NOT_RANKED
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.datasets.cluster import Cluster, without_overcommit
 from k8slab.domain.cluster.overcommit import RATIO_NAMES, highest_ratios, ratio_columns
@@ -201,6 +202,8 @@ def _mean_texts(result: Counterfactual, row: Any) -> list[str]:
 
 
 def _difference_text(row: Any) -> str:
+    if row.verdict == NOT_RANKED:
+        return "n/a"
     unit = "percentage points" if row.unit == "percent" else row.unit
     mean, low, high = (format_metric(value, unit) for value in (row.difference, row.low, row.high))
     sign = "+" if row.difference > 0 and mean != format_metric(0, unit) else ""

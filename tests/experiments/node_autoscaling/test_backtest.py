@@ -87,7 +87,7 @@ def test_an_infinite_metric_gives_a_warning_and_no_verdict():
     found = Backtest.of(rows, tuple(waits), 60 * S, 3600 * S)
     with pytest.warns(InputWarning, match="pending_p95 is infinite in 1 run"):
         differences = found.differences(metric="pending_p95")
-    assert differences["verdict"].tolist() == ["not distinguishable", "lower"]
+    assert differences["verdict"].tolist() == ["not ranked", "lower"]
     ax = found.plot.pareto()  # the warning is not repeated
     assert ax.get_xlim()[1] == pytest.approx(20 * 1.06)
 
