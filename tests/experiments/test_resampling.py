@@ -178,7 +178,7 @@ def test_replay_pairs_the_queues_on_each_sample_and_keeps_the_intervals_when_sav
     assert result.trials.intervals("wait_mean").loc[0, "high"] == pytest.approx(expected.high)
     assert result.differences(metric="jobs_submitted")["verdict"].tolist() == ["equal"]
     assert result.differences(metric="wait_mean")["verdict"].tolist() == ["lower"]
-    assert "In 6 of 6 samples, sjf beat fcfs, at 0." in result.text
+    assert "is lower with sjf than with fcfs in 6 of 6 samples, by " in result.text
     assert "8 blocks of 1d" in result.methods()
     result.save(tmp_path / "replay")
     loaded = k8slab.load(tmp_path / "replay")

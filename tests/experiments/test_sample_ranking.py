@@ -51,7 +51,7 @@ def test_order_stands_although_the_size_of_the_difference_is_unknown():
     assert result.ranking("b", "wait_mean").loc[0, ["queue", "lower", "higher", "doubt"]].tolist() == ["a", 0, 8, ""]
     assert result.text.splitlines() == [
         "For up to 50 jobs, on average over 8 samples:",
-        "In 8 of 8 samples, b beat a, at 0.69 times the mean JCT. With a, it is 4m 44s. "
+        "The mean JCT is lower with b than with a in 8 of 8 samples, by 31 % on average. With a, it is 4m 44s. "
         "The trace itself gives the same order.",
     ]
 
@@ -66,10 +66,18 @@ def test_answer_doubts_only_the_orders_that_are_in_doubt():
         "noisy": "spread",
         "slow": "",
     }
-    assert "at 0.68 times the mean JCT; noisy did in 3, at 1.03; slow did in 0, at 1.65." in result.text
+    assert "The mean JCT is lower with fast than with a in 8 of 8 samples, by 32 % on average." in result.text
+    assert "It is higher with noisy in 3 samples (by 3.3 %) and higher with slow in 8 samples (by 65 %)." in result.text
     assert "In every sample, same tied with a." in result.text
     assert "The ranking is in doubt for noisy (the samples vary too much)." in result.text
     assert "the load may drift from block to block." in result.text
+
+
+@pytest.mark.long
+def test_answer_says_if_the_average_contradicts_most_samples():
+    waits = np.where(WAITS == 1000, 1300, WAITS - 5)
+    text = compared({"a": WAITS, "b": waits}).text
+    assert "The mean JCT is lower with b than with a in 7 of 8 samples, but 12 % higher on average." in text
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def test_resampled_replay_keeps_its_caveat():
     trace = k8slab.datasets.example_trace(500).with_load(0.4)
     with pytest.warns(InputWarning):
         result = k8slab.replay(trace, queues=["fcfs", "easy", "sjf"], resample=3, block="6h", workers=1)
-    assert "In 3 of 3 samples, " in result.text
+    assert "in 3 of 3 samples, by " in result.text
     assert "Unreliable intervals" in result.text
     assert any(caveat.startswith("Unreliable intervals") for caveat in result.caveats())
     assert result.methods().count("Unreliable intervals") == result.to_latex().count("Unreliable intervals") == 1

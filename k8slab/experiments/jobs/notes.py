@@ -4,7 +4,6 @@ With `resample`, each seed runs on a *sample* that is drawn from the blocks of t
 The queues are then also run on the trace itself, and `own_summary` has these results to check the samples against.
 """
 
-import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,12 +12,12 @@ import numpy as np
 from k8slab.analysis.jobs.shown_waits import completion_metric, mean_wait, omitted_wait_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
-from k8slab.analysis.trials.amounts import level
-from k8slab.analysis.trials.findings import Finding
+from k8slab.analysis.trials.amounts import change, level
+from k8slab.analysis.trials.findings import Finding, sentence
 from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.domain.metrics.run_metrics import STRANDED, WORKFLOW_JCT
 from k8slab.experiments.jobs.doubts import Doubt
-from k8slab.experiments.jobs.ranking import OrderDoubt, Rank, format_ratio
+from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
 from k8slab.units import counted, joined
 lazy from k8slab.analysis.trials.contrast import Contrast
 lazy from k8slab.experiments.jobs.comparison import QueueComparison
@@ -96,7 +95,7 @@ def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding, 
         return finding
     if contrast.direction == HIGHER:
         ranks.reverse()
-    sentences = [_wins(ranks, contrast.record.subject, contrast.direction), _order_doubts(ranks)]
+    sentences = [_sample_counts(contrast, ranks), _order_doubts(ranks)]
     standing = [contrast.names.index(rank.queue) for rank in unequal if not rank.doubt]
     if all(map(contrast.is_distinguishable, standing)):
         return finding._replace(sentences=[*finding.sentences, *sentences]) if is_asked else finding
@@ -114,24 +113,39 @@ def _ranks(result: QueueComparison, metric: str) -> list[Rank]:
     return [Rank(*row) for row in result.ranking(metric=metric).itertuples(index=False) if row.samples]
 
 
-def _wins(ranks: list[Rank], subject: str, direction: str | None = LOWER) -> str:
-    """Say in how many samples each queue beat the baseline, and by what ratio."""
-    # `lower` and `higher` count the samples in which a queue's mean was below and above the baseline's.
+def _sample_counts(contrast: Contrast, ranks: list[Rank]) -> str:
+    """Say in how many samples each queue is below or above the baseline, and by how much on average."""
     ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
-    sentences = [f"In every sample, {joined(ties)} tied with {ranks[0].baseline}."] if ties else []
-    if len(ties) < len(ranks):
-        first, *others = (rank for rank in ranks if rank.queue not in ties)
-        wins = {rank.queue: rank.higher if direction == HIGHER else rank.lower for rank in ranks}
-        verb = "beat" if direction in (LOWER, HIGHER) else "was below"
-        lead = f"In {wins[first.queue]:,} of {counted(first.samples, 'sample')}, {first.queue} {verb} {first.baseline}"
-        clauses = [f"{rank.queue} did in {wins[rank.queue]:,}" for rank in others]
-        if all(0 < rank.ratio < math.inf for rank in ranks):
-            lead += f", at {format_ratio(first.ratio)} times {subject}"
-            clauses = [f"{text}, at {format_ratio(rank.ratio)}" for text, rank in zip(clauses, others, strict=True)]
-        else:  # A mean is 0.
-            lead += f" in {subject}"
-        sentences.insert(0, f"{'; '.join([lead, *clauses])}.")
+    first, *others = (rank for rank in ranks if rank.queue not in ties)
+    side, count = _usual_side(first)
+    claim = f"{contrast.record.subject} is {side} with {first.queue} than with {first.baseline}"
+    share = f"{count:,} of {counted(first.samples, 'sample')}"
+    sentences = [sentence(f"{claim} in {share}, {_average_gap(contrast, first)} on average")]
+    clauses = []
+    for rank in others:
+        side, count = _usual_side(rank)
+        clauses.append(f"{side} with {rank.queue} in {counted(count, 'sample')} ({_average_gap(contrast, rank)})")
+    if clauses:
+        sentences.append(f"It is {joined(clauses)}.")
+    if ties:
+        sentences.append(f"In every sample, {joined(ties)} tied with {first.baseline}.")
     return " ".join(sentences)
+
+
+def _usual_side(rank: Rank) -> tuple[str, int]:
+    """Return whether a queue is lower or higher than the baseline in more samples, and the number of these."""
+    is_lower = rank.ratio < 1 if rank.lower == rank.higher else rank.lower > rank.higher
+    return (LOWER, rank.lower) if is_lower else (HIGHER, rank.higher)
+
+
+def _average_gap(contrast: Contrast, rank: Rank) -> str:
+    """Give the size of a queue's mean difference, and its direction if most samples have the other one."""
+    variant = contrast.names.index(rank.queue)
+    value, reference = contrast.shared_means([variant, contrast.names.index(rank.baseline)]).tolist()
+    size = change(contrast.record, value - reference, contrast.percent_base(variant, reference))
+    side = LOWER if value < reference else HIGHER
+    usual_side, _ = _usual_side(rank)
+    return f"by {size}" if side == usual_side else f"but {size} {side}"
 
 
 def _order_doubts(ranks: list[Rank]) -> str:
