@@ -193,6 +193,16 @@ def test_trace_does_not_assume_a_request_that_a_skipped_column_may_hold():
     assert load_trace(measured).jobs["cpu_milli"].tolist() == [1000, 1000]
 
 
+@pytest.mark.filterwarnings("ignore:.*(skipped|assumed 1 core)")
+def test_only_a_heading_that_names_a_resource_may_hold_requests():
+    unrelated = ["task_score", "param_size", "programSize", "frame_limit", "members_needed", "ramp_limit"]
+    table = pd.DataFrame(JOBS | dict.fromkeys(unrelated, 4))
+    assert load_trace(table).jobs["cpu_milli"].tolist() == [1000, 1000]
+    for heading in "tasks_cores_needed", "RAMDemand", "demandedram", "param_memory_size":
+        with pytest.raises(InputError, match=f"{heading!r} may hold the requests"):
+            load_trace(table.assign(**{heading: 4}))
+
+
 @pytest.mark.parametrize("kind", [Cluster, Workload])
 @pytest.mark.parametrize("case", [str, str.lower])
 def test_kubectl_top_is_refused_until_its_columns_are_named(kind, case):
