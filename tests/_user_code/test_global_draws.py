@@ -103,12 +103,19 @@ def reseeding(size, seed):
     return 0 * random.random()
 
 
+def with_generator(size, seed):
+    return 0 * np.random.default_rng(seed).random()
+
+
 def constant(size, seed):
     return 0 * seed
 
 
-@pytest.mark.parametrize(("trial", "verdict"), [(reseeding, "not distinguishable"), (constant, "equal")])
-def test_a_sweep_that_sets_the_global_seed_draws_in_every_combination(trial, verdict):
-    """The runs of one seed all leave the generator in the same state."""
+@pytest.mark.parametrize(
+    ("trial", "verdict"),
+    [(reseeding, "not distinguishable"), (with_generator, "not distinguishable"), (constant, "equal")],
+)
+def test_a_sweep_that_seeds_a_generator_draws_in_every_combination(trial, verdict):
+    """The runs of one seed all leave the global generators in the same state."""
     result = k8slab.sweep(trial, {"size": [1, 2, 3]}, seeds=10, workers=1, progress=False)
     assert result.differences({"size": 3})["verdict"].tolist() == [verdict] * 2
