@@ -10,6 +10,7 @@ from matplotlib.figure import Figure
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab._typography import typeset
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result import TrialResult
 from k8slab.files.output import OutputFolder
@@ -49,7 +50,7 @@ def backtest():
         for name, size in (("small", 1), ("large", 4))
     }
     variants = {name: sim.ClusterAutoscaler(groups=items) for name, items in groups.items()}
-    return k8slab.backtest(k8slab.Simulation(CLUSTER, stream()), variants, until="10m", **OPTIONS)
+    return k8slab.backtest(k8slab.Simulation(CLUSTER, stream()), variants, seeds=3, until="10m", **OPTIONS)
 
 
 def counterfactual():
@@ -123,7 +124,8 @@ def test_notebook_shows_the_values_of_the_table(result):
     shown = " ".join(visible_text(result._repr_html_()).replace("&nbsp;", " ").split())
     intervals = re.findall(r"[\d,.]+ \([\d,.]+ to [\d,.]+\)", shown)
     # The notebook rounds a mean to the digits of its difference.
-    assert " ".join(cell.split()) in shown or pytest.approx(numbers(cell), rel=0.005) in map(numbers, intervals)
+    is_verbatim = typeset(" ".join(cell.split())) in shown
+    assert is_verbatim or pytest.approx(numbers(cell), rel=0.005) in map(numbers, intervals)
 
 
 @pytest.mark.long

@@ -122,7 +122,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     means_by_key = {tuple(map(str, row[:-1])): row[-1] for row in original.means(metric).to_numpy(object)}
     for row, label in zip(rows, labels, strict=True):
         key = tuple(str(row[column]) for column in keys)
-        _, difference, verdict, *_ = table[key]
+        difference, verdict, *_ = table[key][2 if kind == "samples" else 1 :]  # The trace itself follows the mean.
         assert_rounds(difference, [row["difference"], row["low"], row["high"]])
         assert verdict.startswith(row["verdict"])
         change = label.get_text().removesuffix(" n.s.")
@@ -154,13 +154,16 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     plt.close(levels.figure)
 
     opening, finding, *_ = result.text.splitlines()
-    name = name.replace("=", " ") if kind == "counterfactual" else name  # A text gives a setting in words.
-    assert re.match(rf"Against (design=)?{name}, ", opening)
-    is_found = expected["distinguishable"].any() or "Averaged over" in finding
-    assert is_found == bool(
-        re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in opening + finding
-    )
-    assert_levels_belong_to_the_named_variants(finding.partition("Averaged over")[0], means_by_key, name)
+    if ranked := re.match(rf"[^.]* is (\w+) with (\w+) than with {name} in (\d+) of \d+ samples", finding):
+        side, queue, count = ranked.groups()
+        assert result.ranking(metric=metric).set_index("queue").loc[queue, side] == int(count)
+    else:
+        assert re.match(rf"Against (design=)?{name}, ", opening)
+        is_found = expected["distinguishable"].any() or "Averaged over" in finding
+        assert is_found == bool(
+            re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in opening + finding
+        )
+        assert_levels_belong_to_the_named_variants(finding.partition("Averaged over")[0], means_by_key, name)
     assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 
     assert original.text == before

@@ -39,6 +39,7 @@ class Split:
         self.whole = values_of(run)
         self.early = values_of(k8slab.Run(run.simulation, stepped._world, 0.0))
         self.late = values_of(self.steady)
+        self.suspected_nodes = sum(node.state == "unknown" for node in stepped.view.nodes())
 
     def rows(self, frame, column):
         frame = self.run.frames[frame]
@@ -90,12 +91,19 @@ def statistic(values, name):
     r"pods_(arrived|placed|ended|evicted|requeued|refused|descheduled|moved)|restarts|attempts|\w+_told|replica_hours"
     r"|scaling_actions|node_hours|cost\w*|nodes_(launched|removed)|launches_failed|spot_interruptions|oom_kills"
     r"|memory_evictions|lost_replica_seconds|leader\w+|idle_memory_gib_hours|moves_failed|move_downtime|bind_conflicts"
-    r"|commits|false_alarms|energy|carbon|traffic_\w+"
+    r"|commits|energy|carbon|traffic_\w+"
 )
 def total(x, name):
     is_stepped = name.startswith(("energy", "carbon", "traffic"))  # The warm-up may end within a time bin.
     tolerance = 1e-4 * x.whole[name] if is_stepped else 1e-5
     return x.differs(name, x.whole.get(name, 0) - x.early.get(name, 0), tolerance)
+
+
+@rule(r"false_alarms")
+def total_of_suspicions(x, name):
+    """A suspicion that is false at the end of the warm-up becomes right if its node fails before it is lifted."""
+    least = x.whole[name] - x.early[name]
+    return exceeds(least, x.late[name]) or exceeds(x.late[name], least + x.suspected_nodes)
 
 
 def weighted(x, name, whole, early):
@@ -111,6 +119,9 @@ def mean_over_time(x, name):
 def mean_over_replica_hours(x, name):
     if name != "unavailable_mean" and not x.has_started:
         return ""
+    pods = x.run.frames.pods.dropna(subset="workload")
+    if name == "unserved_replicas_percent" and ((pods.arrived_s < x.start_s) & (pods.bound_s > x.start_s)).any():
+        return ""  # Only its binding shows that a pod has waited for a node's boot.
     if not (x.early.get("replica_hours") and x.late.get("replica_hours")):
         return ""
     return x.differs(name, weighted(x, name, x.whole["replica_hours"], x.early["replica_hours"]))

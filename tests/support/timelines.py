@@ -60,7 +60,8 @@ def _deployment(case, item):
     pod = item["spec"]["template"]
     load = None
     if points := case["demand"].get(name):
-        load = pd.Series({0: points[0][1], **{at + case["warm_up"]: cores for at, cores in points}})
+        # The imitated metrics server reported each demand from its own instant on, so the change precedes that scrape.
+        load = pd.Series({0: points[0][1], **{at + case["warm_up"] - 1e-6: cores for at, cores in points}})
     return sim.Deployment(
         name,
         pod["spec"]["containers"][0]["resources"]["requests"],

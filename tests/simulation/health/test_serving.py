@@ -47,11 +47,11 @@ def test_requests_to_a_hung_replica_fail():
 @pytest.mark.parametrize(
     ("probes", "cycle_s", "down_s", "misrouted_s"),
     [
-        # A hang follows 3,600 s, and lasts 600 s. Three failed probes take 25 s on average, and a start takes 20 s.
+        # A hang follows 3,600 s, and lasts 600 s. Three probes time out in 26 s on average, and a start takes 20 s.
         (None, 4200, 600, 600),
-        ({"readiness": {}}, 4200, 605, 25),
-        ({"liveness": {}}, 3625, 45, 45),
-        ({"liveness": {}, "readiness": {}}, 3625, 45, 25),
+        ({"readiness": {}}, 4200, 605, 26),
+        ({"liveness": {}}, 3626, 46, 46),
+        ({"liveness": {}, "readiness": {}}, 3626, 46, 26),
     ],
 )
 def test_probes_rank_as_renewal_reward_says(probes, cycle_s, down_s, misrouted_s):
