@@ -145,7 +145,9 @@ def _average_gap(contrast: Contrast, rank: Rank) -> str:
     size = change(contrast.record, value - reference, contrast.percent_base(variant, reference))
     side = LOWER if value < reference else HIGHER
     usual_side, _ = _usual_side(rank)
-    return f"by {size}" if side == usual_side else f"but {size} {side}"
+    if side != usual_side:
+        return f"but {size} {side}"
+    return size if size.endswith("-fold") else f"by {size}"
 
 
 def _order_doubts(ranks: list[Rank]) -> str:
