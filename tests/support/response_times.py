@@ -32,6 +32,8 @@ def compare_with_requests(case, seeds):
     """Return the mean, p95, p99 and missed share by both models, and the reporter's unchecked share in percent."""
     load = {0: 0.0, WARMUP_S: 2 * case.cores * case.before, STEP_S: 2 * case.cores * case.after}
     series = pd.Series(load).reindex(range(0, UNTIL_S, 60)).ffill()
+    # A scrape can miss a change of its own instant, so each comes a microsecond earlier.
+    series.index = np.maximum(series.index - 1e-6, 0)
     limit, goal_s = case.limit or case.cores, 5 * case.cpu_time_s / min(case.cores, 1)
     web = Deployment(
         "web", {"cpu": case.cores}, limits={"cpu": limit}, replicas=2, startup=STARTUP_S, load=RecordedLoad(series)
