@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from tests.support.selection import select_named_tests
-lazy from benchmarks.figures import FIGURES
+lazy from benchmarks.figures import FIGURES, checking_limits
 lazy from benchmarks.sizes import ANSWER
 
 # The hooks import the modules of this package, because those read the size that `pytest_configure` sets.
@@ -53,9 +53,10 @@ def benchmark(benchmark: Any, pytestconfig: pytest.Config) -> Any:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
-    """At the small size, fail a benchmark that gives no answer, or another one than the recorded."""
+    """Fail a benchmark that misses a limit, or at the small size gives no answer or another one than the recorded."""
     ANSWER.clear()
-    yield
+    with checking_limits():
+        yield
     if not item.config.getoption("small"):
         return
     assert ANSWER, "the benchmark gave no answer. Pass it to benchmarks.sizes.check_answer."

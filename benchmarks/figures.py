@@ -1,5 +1,7 @@
 """The figures of the performance pages. Each has a limit, which is a ratio to another time of the same run."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import IntEnum, StrEnum, auto
 from typing import Final, NamedTuple
 
@@ -128,6 +130,15 @@ def publish_own_algorithm(peer: str, case: str, seconds: float, peer_s: float, *
     _publish(Figure(Question.OWN_ALGORITHM, case, seconds, peer_s, limit, peer))
 
 
+@contextmanager
+def checking_limits() -> Iterator[None]:
+    """Enclose a benchmark, and fail at its end if a figure misses its limit. A miss thus hides no later row."""
+    earlier = len(FIGURES)
+    yield
+    misses = [figure.miss for figure in FIGURES[earlier:] if figure.miss]
+    assert not misses, "\n".join(misses)
+
+
 def _publish(figure: Figure) -> None:
     if SMALL:
         return
@@ -135,7 +146,6 @@ def _publish(figure: Figure) -> None:
     ratio = figure.seconds / figure.base_s
     flag = " (loose)" if figure.limit > LOOSE * ratio else ""
     print(f"\n{figure.case}: {figure.seconds:.3g} s, ratio {ratio:.3g}, limit {figure.limit:g}{flag}")
-    assert not figure.miss, figure.miss
 
 
 def _calibration_seconds() -> float:

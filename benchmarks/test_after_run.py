@@ -59,12 +59,12 @@ def test_study_from_its_start_to_its_report():
     small, _ = measure(FEW_NODES)
     large, usage = measure(MANY_NODES)
     check_answer(usage.round(6))
-    for step, limit in LIMITS.items():
-        report(step, f"{large[step]:.2f} s, {large[step] / large['run']:.2f} times the run, limit {limit:g}")
-        assert_full_size(large[step] <= limit * large["run"])
     small_s, large_s = (seconds["run"] + seconds["metrics"] + seconds["report"] for seconds in (small, large))
     case = "From the start to the report: six hours of 40 services with HPAs, batch pods and failures on 200 nodes"
     publish_growth(case, small_s, large_s, limit=4)
+    for step, limit in LIMITS.items():
+        report(step, f"{large[step]:.2f} s, {large[step] / large['run']:.2f} times the run, limit {limit:g}")
+        assert_full_size(large[step] <= limit * large["run"])
 
 
 def test_study_grows_with_five_times_the_nodes():

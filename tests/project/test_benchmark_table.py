@@ -152,12 +152,17 @@ def test_recorded_durations_give_the_time_that_is_left(tmp_path):
     assert estimate(["b", "c", "d"], seconds) == "about 2 min left, and 2 cases without a recorded time"
 
 
-def test_figure_above_its_limit_fails_and_is_still_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_figure_above_its_limit_fails_its_benchmark_and_hides_no_later_figure(monkeypatch):
+    @figures.checking_limits()
+    def benchmark(*times):
+        for seconds in times:
+            figures.publish_growth("Drain", 1.0, seconds, limit=10)
+
     monkeypatch.setattr(figures, "FIGURES", [])
-    figures.publish_growth("Drain", 1.0, 10.0, limit=10)
     with pytest.raises(AssertionError, match="Drain: the ratio 11 is above the limit of 10"):
-        figures.publish_growth("Drain", 1.0, 11.0, limit=10)
-    assert [figure.seconds for figure in figures.FIGURES] == [10.0, 11.0]
+        benchmark(11.0, 9.0)
+    benchmark(10.0)
+    assert [figure.seconds for figure in figures.FIGURES] == [11.0, 9.0, 10.0]
 
 
 def test_limit_far_above_the_time_is_flagged(monkeypatch, capsys) -> None:
