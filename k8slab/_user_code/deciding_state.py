@@ -17,17 +17,22 @@ lazy from k8slab._user_code.start_state import written_names
 class DecidingState:
     """The hashes of the values that a policy's code reads, as a run begins.
 
-    code      : all of the user's code that the run calls
     has_drawn : whether the run has advanced a global generator
     edited    : the labels of the values that the user has changed between its steps
     """
 
-    def __init__(self, policy: Any = None, *, code: Sequence[Any] = ()) -> None:
-        self._has_code = bool(code)
-        self._watches_python = may_draw_from_python(code)
+    def __init__(self, policy: Any = None) -> None:
+        self._has_code = False
+        self._watches_python = False
         self.has_drawn = False
         self.edited: set[str] = set()
         self._hashes = _hashes(policy)
+
+    def watch(self, setting: Any) -> None:
+        """Make `observing_draws` apply to the user's code in a policy or a simulation."""
+        code = code_in(setting)
+        self._has_code = bool(code)
+        self._watches_python = may_draw_from_python(code)
 
     @contextmanager
     def observing_draws(self, plugins: Callable[[], Sequence[str]]) -> Iterator[None]:
