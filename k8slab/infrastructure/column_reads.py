@@ -20,7 +20,7 @@ from k8slab.infrastructure.field_columns import FieldColumns
 # Each pair is CPU and memory: in cores and MiB as the entity was saved, and for `units` in milli-CPU and bytes.
 _POD_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("limit", np.float64, 2)])
 _NODE_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("capacity", np.float64, 2)])
-_UNITS_PER_AMOUNT: Final = np.array([1000, 2**20])
+_UNITS_PER_AMOUNT: Final = np.array([[1000], [2**20]])
 
 
 class LazyEntities[Entity: (Pod, Node)](Sequence[Entity]):
@@ -158,4 +158,6 @@ def _pair(amounts: dict[str, int]) -> tuple[int, int]:
 
 def _exact(fields: npt.NDArray[Any], units: Ints) -> Floats:
     """Return the amounts that the entities would show: each saved float while it agrees with the state's column."""
-    return np.where(fields["units"] == units, fields["saved"], units / _UNITS_PER_AMOUNT)
+    # With a row for each resource, NumPy's inner loop runs over the entities instead of over a pair.
+    by_resource = np.ascontiguousarray(units.T)
+    return np.where(by_resource == fields["units"].T, fields["saved"].T, by_resource / _UNITS_PER_AMOUNT).T

@@ -1,11 +1,13 @@
-"""The one count of an orchestrator's pods and capacity, from the state's columns where the repositories allow it."""
+"""The counts of an orchestrator's pods and capacity, from the state's columns where the repositories allow it."""
 
 from math import fsum
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from k8slab.domain.arrays import Mask
+from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.cluster.columns import NodeColumns
 from k8slab.domain.cluster.entity_columns import node_columns_of
 from k8slab.domain.cluster.resources import requested_percent
 from k8slab.domain.cluster.silent_nodes import has_failed
@@ -40,13 +42,7 @@ class ReplicaCounts(NamedTuple):
 
 def cluster_counts(services: Services) -> ClusterCounts:
     """Count the pods and nodes. The caller holds the lock."""
-    if services.columns is None:
-        nodes = node_columns_of(services.nodes.list_nodes())
-        phases = np.array([POD_PHASES.index(pod.phase) for pod in services.pods.list_pods()])
-    else:
-        state = services.columns.state
-        nodes = state.node_columns()
-        phases = state.pod_phase[state.pod_alive]
+    nodes, phases = _nodes_and_phases(services)
     is_ready = phases == RUNNING if services.state is None else is_serving(services.state, services.options.clock.now())
     return ClusterCounts(
         pods=len(phases),
@@ -94,20 +90,20 @@ def replica_counts(services: Services) -> dict[str, ReplicaCounts]:
 
 def cluster_stats(services: Services) -> dict[str, Any]:
     """Return the result of `get_cluster_stats`, whose utilization is in percent of the capacity of all nodes."""
-    counts = cluster_counts(services)
+    nodes, phases = _nodes_and_phases(services)
     if services.columns is None:
-        nodes = services.nodes.list_nodes()
-        used = [[node.cpu_used for node in nodes], [node.memory_used for node in nodes]]
-        capacity = [[node.cpu_capacity for node in nodes], [node.memory_capacity for node in nodes]]
+        saved = services.nodes.list_nodes()
+        used = np.array([[node.cpu_used for node in saved], [node.memory_used for node in saved]], float)
+        capacity = np.array([[node.cpu_capacity for node in saved], [node.memory_capacity for node in saved]], float)
     else:
-        used, capacity = (amounts.T.tolist() for amounts in services.columns.node_amounts())
+        used, capacity = (amounts.T for amounts in services.columns.node_amounts())
     role, term = services.consensus.standing
     return {
-        "total_nodes": counts.nodes,
-        "ready_nodes": counts.nodes_ready,
-        "total_pods": counts.pods,
-        "running_pods": counts.pods_running,
-        "failed_pods": counts.pods_failed,
+        "total_nodes": _count(nodes.alive),
+        "ready_nodes": _count(nodes.schedulable),
+        "total_pods": len(phases),
+        "running_pods": _count(phases == RUNNING),
+        "failed_pods": _count(phases == FAILED),
         "cpu_utilization": _percent(used[0], capacity[0]),
         "memory_utilization": _percent(used[1], capacity[1]),
         "raft_role": role.value,
@@ -116,9 +112,19 @@ def cluster_stats(services: Services) -> dict[str, Any]:
     }
 
 
-def _percent(used: list[float], capacity: list[float]) -> float:
-    total = fsum(capacity)
-    return 100 * fsum(used) / total if total > 0 else 0.0
+def _nodes_and_phases(services: Services) -> tuple[NodeColumns, npt.NDArray[np.integer]]:
+    """Return the columns of the nodes, and the phase of each pod."""
+    if services.columns is None:
+        phases = np.array([POD_PHASES.index(pod.phase) for pod in services.pods.list_pods()])
+        return node_columns_of(services.nodes.list_nodes()), phases
+    state = services.columns.state
+    return state.node_columns(), state.pod_phase[state.pod_alive]
+
+
+def _percent(used: Floats, capacity: Floats) -> float:
+    # fsum reads a memory view faster than an array or its list.
+    total = fsum(capacity.data)
+    return 100 * fsum(used.data) / total if total > 0 else 0.0
 
 
 def _count(mask: Mask) -> int:

@@ -2,14 +2,16 @@
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import fields, replace
 from typing import Any, Final, cast
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from k8slab.domain.models import AutoScalingConfig, Node, Pod, PodPhase
 from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
 
+# By id. `isinstance` looks up each member of the port, which takes longer than most of an orchestrator's calls.
+_KNOWN_STATES: Final[WeakValueDictionary[int, ClusterStatePort]] = WeakValueDictionary()
 _LOCKS: Final[WeakKeyDictionary[object, Any]] = WeakKeyDictionary()
 _FALLBACK_LOCK: Final = threading.RLock()
 _REGISTRY_LOCK: Final = threading.Lock()
@@ -133,7 +135,13 @@ class CallsAfterCommit:
 def state_of(repository: object) -> ClusterStatePort | None:
     """Return the state that backs a repository, or None if it has none."""
     state = getattr(repository, "state", None)
-    return state if isinstance(state, ClusterStatePort) else None
+    if state is None or _KNOWN_STATES.get(id(state)) is state:
+        return state
+    if not isinstance(state, ClusterStatePort):
+        return None
+    with suppress(TypeError):  # without weak references
+        _KNOWN_STATES[id(state)] = state
+    return state
 
 
 def lock_of(repository: object) -> AbstractContextManager[Any]:
