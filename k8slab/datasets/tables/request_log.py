@@ -9,6 +9,8 @@ lazy import pandas as pd
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.errors import InputError
 
+# The key in `Series.attrs` for the seconds that each sum covers.
+SUMMED_S: Final = "k8slab.summed_s"
 _SECOND_US: Final = 10**6
 # The intervals of evenly spaced samples may differ from their median by this share.
 _JITTER: Final = 0.25
@@ -40,10 +42,13 @@ def sums_by_step(
     if len(steps) * len(rows) > _MAX_SUMS:
         raise InputError(f"{name}: the log covers {len(steps):,} steps. Check its times, or pass a longer step.")
     seconds = np.arange(len(steps)) * (step_us / _SECOND_US)
-    return {
+    sums = {
         key: series.groupby(times_us[key] // step_us).sum().reindex(steps, fill_value=empty).set_axis(seconds)
         for key, series in rows.items()
     }
+    for series in sums.values():
+        series.attrs[SUMMED_S] = step_us / _SECOND_US
+    return sums
 
 
 def looks_like_log(rows: pd.Series) -> bool:

@@ -11,7 +11,7 @@ lazy import pandas as pd
 from k8slab.datasets.tables.column import Cells, without_placeholders
 from k8slab.datasets.tables.column_mapping import ColumnMapping, selected_rows
 from k8slab.datasets.tables.column_units import heading_unit, time_word
-from k8slab.datasets.tables.request_log import may_be_log
+from k8slab.datasets.tables.request_log import SUMMED_S, may_be_log
 from k8slab.datasets.tables.series_file import is_time_heading, with_time_column
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS, Times, check_span
 from k8slab.datasets.time_series import STATES_UNIT, SeriesTable, read_each_series
@@ -165,6 +165,7 @@ def _on_one_clock(table: SeriesTable, gaps: Gaps | None) -> dict[str, tuple[pd.S
         shifted = pd.Series(values, times_ns.astype("timedelta64[ns]"), name=name)
         shifted.attrs[STATES_UNIT] = has_unit
         shifted.attrs[HAS_RULE] = True
+        shifted.attrs[SUMMED_S] = series[name].attrs.get(SUMMED_S)
         shifted.attrs[TABLE_START] = float(start_s) if start_s >= MIN_UNIX_SECONDS else None
         found[name] = shifted, int(times_ns[0])
     return found

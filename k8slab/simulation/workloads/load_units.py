@@ -8,6 +8,7 @@ lazy import pandas as pd
 
 from k8slab.datasets.tables.column_units import PERCENT, any_unit, heading_unit, resource_units, states_rate
 from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.request_log import SUMMED_S
 from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.datasets.time_series import STATES_UNIT, cores_per_unit
 from k8slab.domain.arrays import Floats, Ints
@@ -24,6 +25,14 @@ _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
 # reported if it rises in at least this share of its steps.
 COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
+# The key in `Series.attrs` that marks values which the reader has converted to cores.
+_IS_IN_CORES: Final = "k8slab.cores"
+# The headings of counts per period, by its length in seconds.
+_PERIODS: Final = {
+    60: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:m|min|minute)(?![a-z])|(?<![a-z])[rqt]pm(?![a-z])"),
+    3600: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:h|hr|hour)(?![a-z])|(?<![a-z])(?:[rqt]ph|hourly)(?![a-z])"),
+    86_400: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:d|day)(?![a-z])|(?<![a-z])daily(?![a-z])"),
+}
 
 
 def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: float, *, is_given: bool) -> Floats:
@@ -50,6 +59,17 @@ def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: flo
         remedy = "If it is a counter, query its rate(...), or end its name in _seconds_total."
         _warn(f"{subject} keeps rising, to {np.nanmax(cores):,.6g} cores. {remedy}")
     return cores
+
+
+def as_requests_per_s(series: pd.Series, times_ns: Ints, values: Floats) -> Floats | None:
+    """Return the samples of a series as requests per second, or None if they are amounts of CPU."""
+    name = _measured_name(series)
+    if series.attrs.get(_IS_IN_CORES) or cores_per_unit(name) != 1 or re.search("(?i)cpu|cores", name):
+        return None
+    if _COUNTER_NAME.fullmatch(name):
+        return _rates(name, times_ns, values)
+    named_s = next((seconds for seconds, pattern in _PERIODS.items() if pattern.search(name)), 1)
+    return values / float(series.attrs.get(SUMMED_S) or named_s)
 
 
 def _unit_choices(unit: str, value: float) -> str:
@@ -89,7 +109,9 @@ def _measured_name(series: pd.Series) -> str:
 
 def named_as_cores(series: pd.Series) -> pd.Series:
     """Return a series that is already in cores without its name, which may state another unit. A counter keeps it."""
-    return series if _COUNTER_NAME.fullmatch(str(series.name)) else series.rename(None)
+    series = series.rename(series.name if _COUNTER_NAME.fullmatch(str(series.name)) else None)
+    series.attrs[_IS_IN_CORES] = True
+    return series
 
 
 def warn_if_rounded(cores: Floats) -> None:
