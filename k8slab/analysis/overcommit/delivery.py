@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.overcommit.containers import BATCH_SIZE, Containers, Steps
 from k8slab.analysis.overcommit.pod_usage import ROUNDING, add_cpu_shares
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.cluster.resources import CPU, MEMORY
+from k8slab.simulation.overcommit.container_steps import BATCH_SIZE, Containers, Steps
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.runtime.history import Outages
 lazy from k8slab.analysis.runtime.record import RunRecord

@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from k8slab.analysis.overcommit.containers import positions_in_groups
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.simulation.overcommit.container_steps import positions_in_groups
 from k8slab.simulation.workloads.usage_series import PodSeries, Spans
 lazy from k8slab.simulation.runtime.history import Outages
 lazy from k8slab.simulation.workloads.availability import PodIntervals

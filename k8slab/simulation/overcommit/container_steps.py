@@ -21,7 +21,6 @@ from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import PodIntervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.units import duration_ns
-lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.simulation.runtime.settings import RunInputs
 lazy from k8slab.simulation.runtime.world import World
 lazy from k8slab.simulation.workloads.usage import Load
@@ -114,12 +113,6 @@ class Activity(NamedTuple):
     serving: PodIntervals
     resizes: Resizes
 
-    @classmethod
-    def of(cls, run: RunRecord) -> Activity:
-        """Return the activity of a finished run."""
-        resizes = Resizes.from_events(run.world.sink, run.world.state.schema)
-        return cls(run._container_runs, run._ready_intervals, run._serving_intervals, resizes)
-
 
 def pod_limits(world: World, inputs: RunInputs) -> dict[str, PodLimits]:
     """Return the limits of CPU and of memory."""
@@ -154,12 +147,6 @@ class Containers:
         self._parts = None if world.delivered is None else world.delivered.containers
         # By resource, bool[C]: whether a real container may exceed its own limit. `limits` fills this on first use.
         self._may_exceed: dict[str, Mask] = {}
-
-    @classmethod
-    def of(cls, run: RunRecord, edges_ns: Ints | None = None) -> Containers:
-        """Return the containers of a finished run."""
-        edges_ns = np.array([0, run.until_ns]) if edges_ns is None else edges_ns
-        return cls(run.world, Activity.of(run), pod_limits(run.world, run.simulation), edges_ns, run.until_ns)
 
     def by_whole_nodes(self, chosen_nodes: Mask, batch_size: int = BATCH_SIZE) -> list[Ints]:
         """Split the containers on some nodes, bool[N], into batches of whole nodes, to bound the memory of steps."""
