@@ -97,7 +97,9 @@ class DaemonSets(Reconciler):
         has_new = np.isin(old_nodes, nodes[updated])
         if not max_surge:
             serving = np.isin(np.arange(len(alive)), nodes[available])
-            unavailable = np.count_nonzero(~serving & (eligible | np.isin(np.arange(len(alive)), nodes)))
+            # A node with only a terminating pod counts too. If the node is unreachable, that pod never goes.
+            has_pod = np.isin(np.arange(len(alive)), self._nodes_of(workloads.pods(owner)))
+            unavailable = np.count_nonzero(~serving & (eligible | has_pod))
             candidates = old_rows[old_available & ~has_new][: max(0, max_unavailable - unavailable)]
             workloads.replace_pods(owner, np.concatenate([old_rows[~old_available | has_new], candidates]), now_ns)
             return []

@@ -32,7 +32,8 @@ class Strategy:
 
     type            : RollingUpdate; Recreate for a Deployment; OnDelete for a StatefulSet or DaemonSet
     max_surge       : pods above the desired count. None means 25% for a Deployment and 0 for a DaemonSet
-    max_unavailable : None means 25% for a Deployment and 1 for a DaemonSet
+    max_unavailable : None means 25% for a Deployment and 1 for a DaemonSet. A StatefulSet with None is updated as up
+                      to Kubernetes 1.36: from the highest ordinal down, whether or not the lower pods are available
     partition       : a StatefulSet's pods with lower ordinals keep their template. None stands for a missing
                       rollingUpdate field: all pods are updated, but one that is lost before its turn returns unchanged
     paused          : a Deployment is only scaled
@@ -62,7 +63,7 @@ class Strategy:
         return surge, min(unavailable if surge or unavailable else 1, desired)
 
     def _given_limits(self, kind: Kind) -> tuple[IntOrPercent, IntOrPercent]:
-        surge, unavailable = (0, 1) if kind == "DaemonSet" else ("25%", "25%")
+        surge, unavailable = ("25%", "25%") if kind == "Deployment" else (0, 1)
         return (
             surge if self.max_surge is None else self.max_surge,
             unavailable if self.max_unavailable is None else self.max_unavailable,
@@ -73,7 +74,7 @@ class Strategy:
         other = "Recreate" if kind == "Deployment" else "OnDelete"
         if self.type not in ("RollingUpdate", other):
             raise InputError(f"{where}: the strategy is {self.type!r}; expected RollingUpdate or {other}")
-        if self.type != "RollingUpdate" or kind == "StatefulSet":
+        if self.type != "RollingUpdate":
             return
         given = dict(zip(("maxSurge", "maxUnavailable"), self._given_limits(kind), strict=True))
         for name, value in given.items():
@@ -82,6 +83,8 @@ class Strategy:
             if amount < 0 or (name == "maxUnavailable" and isinstance(value, str) and amount > 100):
                 raise InputError(f"{where}: {name} is {value!r}; expected 0 or more, and at most 100% unavailable")
         nonzero = sum(scaled_value(value, 100, round_up=True) > 0 for value in given.values())
+        if not nonzero and kind == "StatefulSet":
+            raise InputError(f"{where}: maxUnavailable is {self.max_unavailable!r}; expected more than 0")
         if not nonzero:
             raise InputError(f"{where}: maxSurge and maxUnavailable are both 0; set one of them above 0")
         if nonzero == 2 and kind == "DaemonSet":

@@ -4,12 +4,13 @@ Follows kube-controller-manager's stateful_set_control.go.
 """
 
 from collections.abc import Iterable, Mapping
+from itertools import takewhile
 from typing import NamedTuple
 
 import numpy as np
 
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
-from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.domain.arrays import Ints
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.ports.state import is_terminating
@@ -64,17 +65,43 @@ def next_step(members: Mapping[int, Member], replicas: int, now_ns: int, *, para
     return Step()
 
 
-def next_update(members: Mapping[int, Member], replicas: int, partition: int, now_ns: int) -> Member | None:
-    """Return the pod to replace: the old one with the highest ordinal, once all pods above it are available."""
+def next_updates(members: Mapping[int, Member], replicas: int, strategy: Strategy, now_ns: int) -> list[Member]:
+    """Return the pods that a rolling update replaces now. `Strategy.max_unavailable` selects one of two rules."""
+    if strategy.max_unavailable is None:
+        return _highest_old_pod(members, replicas, strategy.partition or 0, now_ns)
+    return _old_pods_within_limit(members, replicas, strategy, now_ns)
+
+
+def _highest_old_pod(members: Mapping[int, Member], replicas: int, partition: int, now_ns: int) -> list[Member]:
+    """Return the old pod with the highest ordinal, once all pods above it are available."""
     for ordinal in range(replicas - 1, partition - 1, -1):
         member = members.get(ordinal)
         if member is None or member.terminating:
-            return None
+            return []
         if not member.updated:
-            return member
+            return [member]
         if member.ready_ns > now_ns:
-            return None
-    return None
+            return []
+    return []
+
+
+def _old_pods_within_limit(
+    members: Mapping[int, Member], replicas: int, strategy: Strategy, now_ns: int
+) -> list[Member]:
+    """Return the old pods that are unavailable, and as many others as maxUnavailable allows, highest ordinal first."""
+    active = {ordinal: member for ordinal, member in members.items() if not member.terminating}
+    available = sum(member.ready_ns <= now_ns for ordinal, member in active.items() if 0 <= ordinal < replicas)
+    _, max_unavailable = strategy.limits("StatefulSet", replicas)
+    allowed = max(0, max_unavailable - (replicas - available))
+
+    ordinals = range(replicas - 1, (strategy.partition or 0) - 1, -1)
+    old = [active[ordinal] for ordinal in ordinals if ordinal in active and not active[ordinal].updated]
+    if strategy.partition is None:
+        # A pod below another old one would return with its old template. Kubernetes deletes it again and again.
+        unavailable = list(takewhile(lambda member: member.ready_ns > now_ns, old))
+    else:
+        unavailable = [member for member in old if member.ready_ns > now_ns]
+    return unavailable + [member for member in old if member.ready_ns <= now_ns][:allowed]
 
 
 class StatefulSets(Reconciler):
@@ -110,8 +137,8 @@ class StatefulSets(Reconciler):
             and not step.make
             and not any(member.terminating or member.ready_ns > now_ns for member in members.values())
         )
-        if (spec.parallel or settled) and (old := next_update(members, replicas, spec.strategy.partition or 0, now_ns)):
-            workloads.replace_pods(owner, np.array([old.row], dtype=np.int64), now_ns)
+        if (spec.parallel or settled) and (old := next_updates(members, replicas, spec.strategy, now_ns)):
+            workloads.replace_pods(owner, np.array([member.row for member in old], dtype=np.int64), now_ns)
             return now_ns
         return step.again_ns
 

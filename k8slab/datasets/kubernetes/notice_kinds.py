@@ -106,6 +106,11 @@ NOTICE_KINDS: Final = {
         "LocalQueue", "Assumed that the namespaceSelector selects the namespace of {0}, which is not in the input: {1}."
     ),
     "unmodeled-field": NoticeKind("field", "Ignored {0} whose effect is not modeled: {1}.", max_details=_ALL_NAMES),
+    "max-unavailable": NoticeKind(
+        "StatefulSet",
+        "Ignored the maxUnavailable of {0}: {1}. Before Kubernetes 1.37, it needs the feature gate "
+        "MaxUnavailableStatefulSet.",
+    ),
     "unexpanded": NoticeKind("custom workload", "Created no pods for {0}: {1}.", max_details=_ALL_NAMES),
     "expanded": NoticeKind(
         "custom workload",

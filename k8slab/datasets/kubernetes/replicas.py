@@ -128,7 +128,7 @@ def strategy_fields(controller: ApiObject) -> dict[str, Any]:
     )
     return {
         "type": given.text("type") or "RollingUpdate",
-        "max_surge": rolling.get("maxSurge"),
+        "max_surge": None if kind == "StatefulSet" else rolling.get("maxSurge"),
         "max_unavailable": rolling.get("maxUnavailable"),
         "partition": rolling.integer("partition", 0, MAX_INT32, 0) if has_partition or kind != "StatefulSet" else None,
         "paused": spec.flag("paused"),

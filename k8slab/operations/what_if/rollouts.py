@@ -11,6 +11,7 @@ import pandas as pd
 from k8slab.application.workloads.rollouts import COMPLETE, HELD, STUCK
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.domain.arrays import Ints
+from k8slab.domain.cluster.state_codes import UNKNOWN
 from k8slab.domain.ports.state import is_terminating
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.steady_state import SteadyState
@@ -162,7 +163,11 @@ def _obstacle(steady: SteadyState, owner: int, active: Ints) -> Reason:
     row = int(unready[0])
     if row in pending:
         return Reason(f"pod {state.pod_name(row)} stays Pending", (Cause.PENDING,))
-    return Reason(f"pod {state.pod_name(row)} {'stays Terminating' if row in terminating else 'is not ready'}")
+    text = f"pod {state.pod_name(row)} {'stays Terminating' if row in terminating else 'is not ready'}"
+    node = state.pod_node.item(row)
+    if node >= 0 and state.node_state[node] == UNKNOWN:
+        text += f" on the unreachable node {state.node_name(node)}"
+    return Reason(text)
 
 
 def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, str]:
@@ -172,7 +177,7 @@ def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, 
     """
     workloads = steady.world.workloads
     owners = {name: workloads.owner(name) for name in stuck}
-    untried = {name: _candidates(workloads.spec(owner), workloads.desired(owner)) for name, owner in owners.items()}
+    untried = {name: _candidates(steady, owner) for name, owner in owners.items()}
     remedies: dict[str, str] = {}
     # The strategies that have worked so far stay in effect in the later runs.
     working: dict[str, Strategy] = {}
@@ -202,13 +207,20 @@ def _finished(steady: SteadyState, names: Iterable[str]) -> list[str]:
     return [name for name in names if workloads.unfinished_rollout(workloads.owner(name)) is None]
 
 
-def _candidates(spec: WorkloadSpec, desired: int) -> list[_Candidate]:
+def _candidates(steady: SteadyState, owner: int) -> list[_Candidate]:
     """Return other strategies for a workload, the least disruptive first."""
+    workloads = steady.world.workloads
+    spec = workloads.spec(owner)
+    desired = workloads.desired(owner)
+    terminating = int(np.count_nonzero(is_terminating(steady.world.state, workloads.pods(owner))))
     strategy = spec.strategy
     if spec.kind == "StatefulSet" or strategy.type != "RollingUpdate":
         return []
     surge, unavailable = strategy.limits(spec.kind, desired)
     candidates = []
+    if spec.kind == "DaemonSet" and not surge and terminating >= unavailable:
+        beyond_terminating = replace(strategy, max_unavailable=terminating + 1)
+        candidates.append(_Candidate(f"maxUnavailable: {terminating + 1}", beyond_terminating))
     if spec.kind == "Deployment" and unavailable < desired:
         one_more = replace(strategy, max_unavailable=unavailable + 1)
         candidates.append(_Candidate(f"maxUnavailable: {unavailable + 1}", one_more))

@@ -5,7 +5,7 @@ has one revision in use. The "current" revision is the one whose template the co
 """
 
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -26,6 +26,8 @@ ROLLING_KINDS: Final[dict[str, Kind]] = {kind: kind for kind in ("Deployment", "
 _STATUS_COUNTS: Final = {"DaemonSet": ("currentNumberScheduled", "updatedNumberScheduled")}
 # The name of the revision that has the pods without a hash label.
 _NO_HASH: Final = ""
+# From this minor version on, the feature gate MaxUnavailableStatefulSet is on.
+_MAX_UNAVAILABLE_SINCE: Final = 37
 
 
 @dataclass(eq=False)
@@ -217,10 +219,27 @@ def _rolled_back(template: ApiObject, replaced: ApiObject, revisions: list[Revis
     return None
 
 
-def read_strategy(controller: ApiObject) -> Strategy:
-    """Return the update strategy of a controller. Raises InputError if the API server would reject it."""
+def read_strategy(controller: ApiObject, minor: int) -> Strategy:
+    """Return the update strategy of a controller. Raises InputError if the API server would reject it.
+
+    `minor` is the cluster's minor version, or 0 if that is unknown. A StatefulSet then has the maxUnavailable that it
+    states, if any.
+    """
     if controller.kind not in ROLLING_KINDS:
         return Strategy()
     strategy = Strategy(**strategy_fields(controller))
+    if _lacks_max_unavailable(controller, minor):
+        strategy = replace(strategy, max_unavailable=None)
+    elif controller.kind == "StatefulSet" and minor and strategy.max_unavailable is None:
+        strategy = replace(strategy, max_unavailable=1)
     strategy.check(ROLLING_KINDS[controller.kind], str(controller))
     return strategy
+
+
+def ignores_max_unavailable(controller: ApiObject, minor: int) -> bool:
+    """Return whether a controller states a maxUnavailable other than the default, which `read_strategy` drops."""
+    return _lacks_max_unavailable(controller, minor) and strategy_fields(controller)["max_unavailable"] not in (None, 1)
+
+
+def _lacks_max_unavailable(controller: ApiObject, minor: int) -> bool:
+    return controller.kind == "StatefulSet" and 0 < minor < _MAX_UNAVAILABLE_SINCE

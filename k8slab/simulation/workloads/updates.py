@@ -42,7 +42,6 @@ _KINDS: Final = {
     "replicas": ("Deployment", "StatefulSet"),
     "spec": ("Deployment", "StatefulSet"),
     "max_surge": ("Deployment", "DaemonSet"),
-    "max_unavailable": ("Deployment", "DaemonSet"),
     "partition": ("StatefulSet",),
     "paused": ("Deployment",),
 }
@@ -78,7 +77,8 @@ class WorkloadUpdate:
     strategy : {"RollingUpdate", "Recreate", "OnDelete"}, optional
         Recreate is for Deployments, and OnDelete for the other kinds. Initially RollingUpdate.
     max_surge, max_unavailable : int or str, optional
-        A number of pods, or a percentage. Initially "25%" for a Deployment, and 0 and 1 for a DaemonSet.
+        A number of pods, or a percentage. Initially "25%" for a Deployment, and 0 and 1 for a DaemonSet. A StatefulSet
+        takes only `max_unavailable`, and is then updated as in Kubernetes 1.37.
     partition : int, optional
         The pods of a StatefulSet with lower ordinals keep their template. Initially 0.
     paused : bool, optional

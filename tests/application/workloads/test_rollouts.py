@@ -220,6 +220,8 @@ def test_scenario_update_equals_the_python_one_and_is_saved(tmp_path):
         (WEB, {"max_surge": 0, "max_unavailable": 0}, "both 0"),
         (WEB, {"undo": True}, "no earlier revision"),
         (WEB, {"undo": True, "restart": True}, "second update"),
+        (DB, {"max_unavailable": 0}, "maxUnavailable is 0; expected more than 0"),
+        (DB, {"max_surge": 1}, "max_surge applies to a Deployment or a DaemonSet"),
         (DB, {"strategy": "Recreate"}, "expected RollingUpdate or OnDelete"),
         (Job("web", SMALL), {"restart": True}, "Job cannot be changed"),
         (Deployment("wed", SMALL), {"restart": True}, "wed"),
@@ -273,3 +275,34 @@ def test_terminating_pods_get_no_share_of_the_load():
         terminating += sum(pod.terminating for pod in pods)
         assert not any(pod.cpu_usage_milli for pod in pods if pod.terminating)
     assert terminating
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("down_for", "changes", "ending"),
+    [
+        ("2h", {}, ["stuck", 0]),
+        ("2h", {"max_unavailable": 2}, ["complete", 3]),
+        ("2h", {"max_unavailable": 0, "max_surge": 1}, ["complete", 3]),
+        ("30m", {}, ["complete", 4]),
+    ],
+)
+def test_daemon_pod_on_an_unreachable_node_counts_against_max_unavailable(down_for, changes, ending):
+    outage = ListedFailures(events=[{"at": "1m", "duration": down_for, "node": CLUSTER.names[2]}])
+    assert rollouts(simulate(AGENT, update(restart=True, **changes), faults=[outage]), "updated") == [ending]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("parallel", "limit", "min_ready"), [(True, 2, 2), (False, 2, 2), (True, "74%", 2), (True, "10%", 3), (True, 9, 0)]
+)
+def test_stateful_set_replaces_as_many_pods_as_max_unavailable_allows(parallel, limit, min_ready):
+    db = StatefulSet("web", SMALL, replicas=4, startup="20s", parallel=parallel)
+    assert rollouts(simulate(db, update(restart=True, max_unavailable=limit)), "min_ready") == [["complete", min_ready]]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(("limit", "ending"), [(1, ["stuck", 1]), (None, ["stuck", 1]), (2, ["stuck", 2])])
+def test_broken_release_takes_down_no_more_stateful_pods_than_the_limit(limit, ending):
+    db = StatefulSet("web", SMALL, replicas=4, startup="20s", parallel=True)
+    assert rollouts(simulate(db, update(startup="9h", max_unavailable=limit)), "updated") == [ending]

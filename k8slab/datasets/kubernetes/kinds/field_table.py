@@ -343,7 +343,7 @@ SCHEMAS: Final = {
             "replicas podManagementPolicy minReadySeconds",
             irrelevant="serviceName revisionHistoryLimit persistentVolumeClaimRetentionPolicy",
             ordinals=classify("start"),
-            updateStrategy=_strategy(classify("partition", not_modeled={"maxUnavailable": 1})),
+            updateStrategy=_strategy(classify("partition maxUnavailable")),
             volumeClaimTemplates=classify(irrelevant="apiVersion kind status", metadata=_METADATA, spec=_CLAIM_SPEC),
         ),
         _SELECTOR,

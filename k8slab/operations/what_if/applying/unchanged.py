@@ -53,7 +53,7 @@ _DEFAULTS: Final[Mapping[str, Mapping[str, object]]] = {
     **dict.fromkeys(_WORKLOAD_KINDS, _WORKLOAD_DEFAULTS),
     "Deployment": {**_WORKLOAD_DEFAULTS, "maxSurge": "25%", "maxUnavailable": "25%"},
     "DaemonSet": {**_WORKLOAD_DEFAULTS, "maxSurge": 0, "maxUnavailable": 1},
-    "StatefulSet": {**_WORKLOAD_DEFAULTS, "partition": 0},
+    "StatefulSet": {**_WORKLOAD_DEFAULTS, "partition": 0, "maxUnavailable": 1},
     **dict.fromkeys(ADMISSION_KINDS, _ADMISSION_DEFAULTS),
     "ConfigMap": {"data": {}},
     "Secret": {"data": {}, "type": "Opaque"},

@@ -7,7 +7,7 @@ import pytest
 import k8slab
 from k8slab.datasets.kubernetes.pruning import prune, redact
 from k8slab.errors import InputError, InputWarning
-from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, quota, running
+from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, node_of_version, pod_spec, quota, running
 
 NAMES = ["a1", "b1", "c1"]
 NODES = [node(name, name[0]) for name in NAMES]
@@ -18,6 +18,7 @@ APART = {
         ]
     }
 }
+WITH_NOTICES = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 DISRUPTED = [{"type": "DisruptionTarget"}]
 
 
@@ -272,3 +273,88 @@ def test_suspending_a_job_deletes_its_pods():
 def test_job_ends_at_its_deadline_in_a_simulation():
     run = k8slab.Simulation.from_kubernetes(job(activeDeadlineSeconds=60)).run("1h", progress=False)
     assert run.frames.pods[["outcome", "ended_s"]].to_numpy().tolist() == [["removed", 60.0]] * 2
+
+
+def with_unreachable_nodes(count, kind, **spec):
+    """Return a cluster of five nodes, of which some are unreachable, with one pod of a workload on each."""
+    nodes = [node_of_version(37, name) for name in "abcde"]
+    controller, *pods = running(kind, "web", "abcde", **spec)
+    taints = [{"key": "node.kubernetes.io/unreachable", "effect": effect} for effect in ("NoSchedule", "NoExecute")]
+    for dead, pod in zip(nodes[:count], pods, strict=False):
+        dead["spec"]["taints"] = taints
+        dead["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+        pod["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+        if kind == "DaemonSet":
+            pod["spec"]["tolerations"] = [{**taints[1], "operator": "Exists"}]
+    return k8slab.ClusterWhatIf([*nodes, controller, *pods])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [1, 2])
+@WITH_NOTICES
+def test_daemon_set_is_stuck_on_unreachable_nodes_until_max_unavailable_exceeds_them(count):
+    answer = with_unreachable_nodes(count, "DaemonSet").restart("web")
+    assert answer.verdict == "unsafe"
+    assert rollouts(answer, "running_old", "remedy") == [["stuck", 5 - count, f"maxUnavailable: {count + 1}"]]
+    assert "pod default/web-0 stays Terminating on the unreachable node a" in answer.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("kind", "spec", "ending"),
+    [
+        ("DaemonSet", {"updateStrategy": {"rollingUpdate": {"maxUnavailable": 2}}}, ["complete", 0]),
+        ("Deployment", {}, ["complete", 0]),
+        ("Deployment", {"strategy": {"type": "Recreate"}}, ["stuck", 0]),
+        ("StatefulSet", {}, ["stuck", 4]),
+        ("StatefulSet", {"podManagementPolicy": "Parallel"}, ["stuck", 4]),
+    ],
+)
+@WITH_NOTICES
+def test_effect_of_an_unreachable_node_depends_on_the_kind_and_the_strategy(kind, spec, ending):
+    assert rollouts(with_unreachable_nodes(1, kind, **spec).restart("web"), "running_old") == [ending]
+
+
+def stateful_cluster(minor, replicas, unready=(), policy="Parallel", **strategy):
+    spec = {"podManagementPolicy": policy, "updateStrategy": strategy}
+    controller, *pods = running("StatefulSet", "web", "a" * replicas, **spec)
+    for ordinal in unready:
+        pods[ordinal]["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    return k8slab.ClusterWhatIf([node_of_version(minor, cpu="16"), controller, *pods])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("minor", "policy", "strategy", "ending"),
+    [
+        (37, "Parallel", {}, ["complete", 1]),
+        (38, "Parallel", {}, ["complete", 1]),
+        (36, "Parallel", {}, ["complete", 0]),
+        (0, "Parallel", {}, ["complete", 0]),
+        (0, "Parallel", {"rollingUpdate": {"maxUnavailable": 1}}, ["complete", 1]),
+        (37, "OrderedReady", {}, ["stuck", 1]),
+        # The unready pod uses up the limit, and is either below the partition or would return with its old template.
+        (37, "Parallel", {"rollingUpdate": {"partition": 1}}, ["stuck", 1]),
+        (37, "Parallel", {"type": "RollingUpdate"}, ["stuck", 1]),
+    ],
+)
+@WITH_NOTICES
+def test_parallel_stateful_set_replaces_its_unready_pod_first_since_1_37(minor, policy, strategy, ending):
+    answer = stateful_cluster(minor, 2, [0], policy, **strategy).restart("web")
+    assert rollouts(answer, "min_ready") == [ending]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("minor", "verdict", "min_ready"), [(37, "safe", 3), (0, "safe", 3), (36, "not evaluated", 4)])
+@WITH_NOTICES
+def test_max_unavailable_of_a_stateful_set_holds_since_1_37(minor, verdict, min_ready):
+    answer = stateful_cluster(minor, 5, rollingUpdate={"maxUnavailable": "50%"}).restart("web")
+    assert (answer.verdict, rollouts(answer, "min_ready")) == (verdict, [["complete", min_ready]])
+    assert ("needs the feature gate MaxUnavailableStatefulSet" in answer.text) == (minor == 36)
+
+
+@pytest.mark.long
+def test_manifest_without_the_max_unavailable_that_1_37_fills_in_is_unchanged():
+    cluster = stateful_cluster(37, 2, type="RollingUpdate", rollingUpdate={"partition": 0, "maxUnavailable": 1})
+    answer = cluster.apply(manifest("StatefulSet", "web", replicas=2, podManagementPolicy="Parallel"))
+    assert "unchanged-object" in [notice.code for notice in answer.notices]
