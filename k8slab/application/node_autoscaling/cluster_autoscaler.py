@@ -163,8 +163,6 @@ class ClusterAutoscaler:
         self._unsupported = SCANS.unsupported([config, config.limits, config.rules, config.times, *provider.groups])
         # By pod row: the reason in the pod's latest NotTriggerScaleUp event.
         self._reported: dict[int, str] = {}
-        # By group: requested nodes that had neither joined nor failed at the last check.
-        self._requested: dict[int, int] = {}
         # No node is deleted before this time.
         self._cooldown_until_ns = 0
         # Whether the last scan found too many unready nodes to do anything.
@@ -320,27 +318,15 @@ class ClusterAutoscaler:
     # -- scale-up -----------------------------------------------------------------------
 
     def _handle_launch_failures(self, now_ns: int) -> None:
-        """Put the groups with a failed launch in backoff, and end the backoff of the groups whose nodes joined."""
-        failures = self._provider.take_failures(now_ns - self._config.provision_ns, now_ns)
-        self._reset_backoffs({failure.group for failure in failures})
-        for failure in failures:
+        """Put the groups with a failed launch in backoff."""
+        for failure in self._provider.take_failures(now_ns - self._config.provision_ns, now_ns):
             self._is_unneeded_current = False  # The group may be at its minimum again.
             self._last_scan = None
             group = self._provider.groups[failure.group].name
-            # A timeout ends the group's whole request, and a rejection only removes the rejected nodes from it.
-            remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
-            self._requested[failure.group] = max(remaining, 0)
             until_ns = self._backoff.record_failure(group, now_ns)
             self.decisions.backoffs.append(Backoff(failure.group, now_ns, until_ns))
             backoff_note = f"; backing off for {(until_ns - now_ns) / SECOND_NS:g} s"
             self._record("scale-up-failed", group, failure.count, 0, failure.reason + backoff_note, now_ns)
-
-    def _reset_backoffs(self, failing: set[int]) -> None:
-        """Reset the backoff of groups whose requested nodes all joined (upstream: updateScaleRequests)."""
-        upcoming = self._provider.upcoming()
-        for group in [number for number in self._requested if number not in failing and not upcoming[number]]:
-            if self._requested.pop(group) > 0:
-                self._backoff.record_success(self._provider.groups[group].name)
 
     def _is_halted(self, unready: int, alive: int, now_ns: int) -> bool:
         """Return whether too many nodes are unready, and record the start or the end of a halt."""
@@ -378,7 +364,6 @@ class ClusterAutoscaler:
             reason += f", balanced over {len(plan.increases)} similar groups"
         for number, count in plan.increases.items():
             self._provider.launch(number, count, now_ns)
-            self._requested[number] = self._requested.get(number, 0) + count
             self._record("scale-up", self._provider.groups[number].name, count, pods, reason, now_ns)
             pods = 0  # The row of the first group counts the pods of all groups.
 

@@ -1,7 +1,8 @@
 """Exponential backoff of node groups after a failed scale-up.
 
 Follows cluster-autoscaler's utils/backoff: the backoff starts at 5 minutes, doubles up to 30 minutes and resets
-3 hours after the last failure. A failure during a backoff restarts it without doubling its duration.
+3 hours after the last failure. A failure during a backoff restarts it without doubling its duration. A successful
+scale-up neither ends nor resets it.
 """
 
 from dataclasses import dataclass
@@ -47,10 +48,6 @@ class GroupBackoff:
         """Return whether the group is in backoff."""
         entry = self._groups.get(group)
         return entry is not None and now_ns <= entry.until_ns
-
-    def record_success(self, group: str) -> None:
-        """Reset the group's backoff after a successful scale-up."""
-        self._groups.pop(group, None)
 
     def remove_stale(self, now_ns: int) -> None:
         """Drop entries whose last failure is older than the reset timeout."""
