@@ -389,10 +389,11 @@ NOTICE_KINDS: Final = {
     ),
     "karpenter-version": NoticeKind(
         "",
-        "Karpenter {1} follows the rules of 1.14 here. Up to 1.13, consolidation starts with the nodes that are least "
-        "costly to disrupt, whatever their price, and moves pods to nodes whose consolidateAfter has not passed.",
+        "Karpenter {1} follows the rules of 1.16 here, except that consolidation moves pods to nodes whose "
+        "consolidateAfter has not passed.",
         Effect.ASSUMPTION,
     ),
+    "newer-autoscaler": NoticeKind("", "{1} here, which is the latest modeled version.", Effect.ASSUMPTION),
     "autoscaler-group": NoticeKind(
         "node group",
         "The dump's cluster-autoscaler runs with {0}: {1}. Its timers and backoffs start anew.",

@@ -77,13 +77,15 @@ def update_node_costs(
     pod_cost: Floats,
     pod_counts: Ints,
     cost: Floats,
+    total_cost: Floats,
     is_blocked: Mask,
 ) -> None:
     """Compute the totals of the nodes of these events again.
 
     node_bound_blockers : bool[P]         the pods that block although their status is STAYS
-    pod_cost            : float64[>= P]   eviction cost
-    pod_counts, cost    : [>= N]          output: the number and the cost of the pods to reschedule
+    pod_cost            : float64[>= P]   eviction cost, which can be negative
+    pod_counts, cost    : [>= N]          output: the number of pods to reschedule, and the sum of their positive costs
+    total_cost          : float64[>= N]   output: the sum of the costs of all pods
     is_blocked          : bool[>= N]      output: whether a blocking pod is not terminating
     """
     is_done = np.zeros(pod_counts.shape[0], dtype=np.bool_)
@@ -94,12 +96,14 @@ def update_node_costs(
         is_done[node] = True
         pod_counts[node] = 0
         cost[node] = 0.0
+        total_cost[node] = 0.0
         is_blocked[node] = False
         pod = first[node]
         while pod >= 0:
             if _is_reschedulable(pod, status, terminating, recreated_later):
                 pod_counts[node] += 1
-                cost[node] += pod_cost[pod]
+                cost[node] += max(pod_cost[pod], 0.0)
+            total_cost[node] += pod_cost[pod]
             if terminating[pod] == 0 and (status[pod] > STAYS or node_bound_blockers[pod]):
                 is_blocked[node] = True
             pod = after[pod]

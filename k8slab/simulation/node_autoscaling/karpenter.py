@@ -33,9 +33,10 @@ from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.cluster.resources import PODS, ResourceSchema
 from k8slab.domain.dates import with_attributes
 from k8slab.domain.node_autoscaling.karpenter import budgets
-from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
+from k8slab.domain.node_autoscaling.karpenter.budgets import BUDGET_REASONS
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
+from k8slab.domain.node_autoscaling.karpenter.versions import Version
 from k8slab.domain.ports import ControllerPort
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
@@ -50,6 +51,7 @@ from k8slab.simulation.node_autoscaling.instance_types import (
     NodeGroup,
     check_groups,
 )
+from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.fast_forward import attach_cloud
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
@@ -80,6 +82,7 @@ class NodeBudget:
         ready count against it.
     reasons : sequence of str, optional
         The reasons that the budget applies to: "Empty", "Underutilized" or "Drifted". The default is all of them.
+        "Unhealthy" is valid too, but has no effect, because node repair is not simulated.
     schedule : str, optional
         When the budget becomes active, as a cron schedule in UTC or a descriptor such as "@daily". Requires `duration`.
         Without both, the budget is always active.
@@ -98,9 +101,9 @@ class NodeBudget:
     duration: Duration | None = None
 
     def __post_init__(self) -> None:
-        for reason in expect_list(self.reasons, f"{self}: reasons", f"names from {', '.join(REASONS)}"):
-            if reason not in REASONS:
-                raise UnknownName("reason", reason, REASONS, f"In {self}.")
+        for reason in expect_list(self.reasons, f"{self}: reasons", f"names from {', '.join(BUDGET_REASONS)}"):
+            if reason not in BUDGET_REASONS:
+                raise UnknownName("reason", reason, BUDGET_REASONS, f"In {self}.")
         self._active_time()  # An error of the duration already names this budget.
         with error_context(self):
             # As in the NodePool schema: not negative, and at most 100%. In a pool of 100 nodes, a count and a
@@ -153,7 +156,7 @@ class NodePool:
         Which nodes may be consolidated. The default is "WhenEmptyOrUnderutilized".
     consolidate_after : str or float, default 0
         How long after its last pod was added or removed a node may be consolidated. "Never" disables consolidation.
-        During a finite delay, the node also receives no pods from nodes that are consolidated.
+        During a finite delay, the node also receives no pods from nodes that are consolidated, since Karpenter 1.14.
     balanced_k : float, default 2.0
         For the "Balanced" policy only. A move is accepted if the fraction of the pool's price that it saves, divided by
         its fraction of the pool's disruption cost, is at least 1 / k.
@@ -423,6 +426,10 @@ class Karpenter:
     pod_event_ages : mapping of str to str or float, optional
         How long before the start a pod was last added to or removed from initial nodes, by name, which counts toward
         `consolidate_after`. The default is 0.
+    version : str, optional
+        The version of Karpenter, such as "1.14.2". Without a patch number, it means the newest patch. The default is
+        1.16. Consolidation starts with the node that is least costly to disrupt, except in 1.14.0 to 1.14.4 and 1.15.0
+        to 1.15.2, where it starts with the highest price per disruption cost.
 
     Raises
     ------
@@ -469,6 +476,7 @@ class Karpenter:
     name: str = "karpenter"
     node_ages: Mapping[str, Duration] | None = None
     pod_event_ages: Mapping[str, Duration] | None = None
+    version: str | None = None
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}")
@@ -479,6 +487,9 @@ class Karpenter:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "poll"))
         self.config()
         object.__setattr__(self, "_groups", self._build_groups())
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "version")
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"
@@ -528,7 +539,16 @@ class Karpenter:
             starts=self._start_date(),
             node_ages_ns=self._ages_ns("node_ages"),
             pod_event_ages_ns=self._ages_ns("pod_event_ages"),
+            version=self._version(),
         )
+
+    def _version(self) -> Version:
+        if self.version is None:
+            return Version()
+        version = Version.parse(self.version) if isinstance(self.version, str) else None
+        if version is None:
+            raise InputError(f'{self}: version={self.version!r}; expected a text such as "1.16" or "1.14.2"')
+        return version
 
     def _ages_ns(self, key: str) -> dict[str, int]:
         return {name: duration_ns(age, f"{self}: {key}, {name}") for name, age in (getattr(self, key) or {}).items()}

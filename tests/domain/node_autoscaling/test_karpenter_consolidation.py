@@ -14,10 +14,10 @@ from k8slab.domain.node_autoscaling.karpenter.batching import BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     MIN_SPOT_TYPES,
-    candidate_order,
     cheaper_options,
     interleave_pools,
     largest_prefix,
+    order_by_price,
     spot_options,
     within_budgets,
 )
@@ -101,7 +101,7 @@ def test_pools_are_interleaved_round_robin(pools):
 @given(st.lists(st.tuples(st.integers(1, 9), st.integers(1, 9)), max_size=12))
 def test_candidates_are_ordered_by_price_per_disruption_cost(nodes):
     price, cost = (np.array([node[k] for node in nodes], dtype=np.float64) for k in (0, 1))
-    assert candidate_order(price, cost).tolist() == sorted(range(len(nodes)), key=lambda n: -nodes[n][0] / nodes[n][1])
+    assert order_by_price(price, cost).tolist() == sorted(range(len(nodes)), key=lambda n: -nodes[n][0] / nodes[n][1])
 
 
 @given(st.lists(st.integers(0, 2), max_size=20), st.lists(st.integers(0, 5), min_size=3, max_size=3))

@@ -23,7 +23,7 @@ OTHERS_THAT_CAN_BE_OK = """
     kueue-inactive kueue-limited missing-class missing-label missing-replicas mixed-group new-namespace
     no-controller no-node-claim no-priorities node-pool-setting not-ready not-rolled-out quota removed-field
     reset-replicas resized-replacement scheduler-alias security-context server-deferred stale-dump tiny-request
-    unmanaged-node unused-weight
+    newer-autoscaler unmanaged-node unused-weight
 """
 CAVEATS = """
     empty-node missing-request

@@ -144,6 +144,12 @@ def test_old_version_has_its_own_defaults():
     assert "1.30" in notices["autoscaler-version"]
 
 
+@pytest.mark.parametrize(("version", "is_reported"), [("1.36", False), ("1.37", True)])
+def test_version_after_the_modeled_one_is_reported(version, is_reported):
+    _, _, notices = adopted([*NODES, STATUS, autoscaler(image=IMAGE.replace("1.36", version))])
+    assert ("newer-autoscaler" in notices) == is_reported
+
+
 @pytest.mark.parametrize(
     "image", ["cpa/cluster-proportional-autoscaler:1.8", "openshift/cluster-autoscaler-operator:4"]
 )

@@ -9,9 +9,10 @@ from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
 from k8slab.simulation import InstanceCatalogue, InstanceType
-from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec
+from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec
 
 TYPE, ZONE = "node.kubernetes.io/instance-type", "topology.kubernetes.io/zone"
+NAME = "app.kubernetes.io/name"
 CATALOGUE = InstanceCatalogue([InstanceType(name="box", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1)])
 MEMBER = node("idle", labels={"karpenter.sh/nodepool": "main", TYPE: "box"})
 
@@ -104,22 +105,27 @@ def test_applied_node_claim_is_not_called_safe():
 
 
 @pytest.mark.parametrize(
-    ("image", "labels", "version"),
+    ("image", "labels", "version", "notice"),
     [
-        ("public.ecr.aws/karpenter/controller:1.13.2@sha256:ab", {}, "1.13"),
-        ("public.ecr.aws/karpenter/controller:v0.37.0", {}, "0.37"),
-        ("public.ecr.aws/karpenter/controller:1.14.0", {}, None),
-        ("mirror/controller", {"app.kubernetes.io/name": "karpenter", "app.kubernetes.io/version": "1.2.1"}, "1.2"),
-        ("mirror/controller:1.2.1", {"app.kubernetes.io/name": "web", "app.kubernetes.io/version": "1.2.1"}, None),
+        ("public.ecr.aws/karpenter/controller:1.13.2@sha256:ab", {}, "1.13.2", "karpenter-version"),
+        ("public.ecr.aws/karpenter/controller:v0.37.0", {}, "0.37.0", "karpenter-version"),
+        ("public.ecr.aws/karpenter/controller:1.14.0", {}, "1.14.0", None),
+        ("public.ecr.aws/karpenter/controller:1.16.3-rc.1", {}, "1.16.3", None),
+        ("public.ecr.aws/karpenter/controller:1.17.0", {}, "1.17.0", "newer-autoscaler"),
+        ("public.ecr.aws/karpenter/controller:latest", {}, None, None),
+        ("mirror/controller", {NAME: "karpenter", "app.kubernetes.io/version": "1.2.1"}, "1.2.1", "karpenter-version"),
+        ("mirror/controller:1.2.1", {NAME: "web", "app.kubernetes.io/version": "1.2.1"}, None, None),
     ],
 )
-def test_older_karpenter_is_reported(image, labels, version):
+@pytest.mark.parametrize("kind", ["Deployment", "Pod"])
+def test_version_of_karpenter_is_read_and_reported_unless_it_is_modeled(kind, image, labels, version, notice):
     spec = pod_spec()
     spec["containers"][0]["image"] = image
-    deployment = manifest("Deployment", "karpenter", spec, replicas=1)
-    deployment["metadata"]["labels"] = labels
-    notice = adopted(pool(), claim(), deployment)[1].get("karpenter-version")
-    assert notice is None if version is None else notice.startswith(f"Karpenter {version} follows the rules of 1.14")
+    controller = manifest(kind, "karpenter", spec) if kind == "Deployment" else live_pod("karpenter-1", "idle", spec)
+    controller["metadata"]["labels"] = labels
+    simulation, notices = adopted(pool(), claim(), controller)
+    assert simulation.autoscalers[0].version == version
+    assert notices.keys() & {"karpenter-version", "newer-autoscaler"} == {notice} - {None}
 
 
 def at_least(key, count):

@@ -12,11 +12,19 @@ import pytest
 import k8slab
 from k8slab.errors import InputWarning
 from k8slab.simulation import InstanceCatalogue, InstanceType
+from tests.support.kubernetes.cluster_objects import manifest
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 TYPE, CAPACITY_TYPE = "node.kubernetes.io/instance-type", "karpenter.sh/capacity-type"
 COST_TOLERANCE = 0.02
+# The recorded controllers ran outside the cluster, so the dumps do not show their version.
+RECORDED_VERSION = manifest(
+    "Deployment",
+    "karpenter",
+    {"containers": [{"name": "controller", "image": "karpenter/controller:1.14.0"}]},
+    replicas=0,
+)
 SAMPLE = [
     "provision-min-values-0",
     "provision-affinity-0",
@@ -47,7 +55,7 @@ def simulate(case, seed, until):
         for capacity_type, price in machine["prices"].items()
     )
     metadata = {"annotations": {"k8slab.io/time": case["now"]}}
-    dump = {"apiVersion": "v1", "kind": "List", "metadata": metadata, "items": case["objects"]}
+    dump = {"apiVersion": "v1", "kind": "List", "metadata": metadata, "items": [*case["objects"], RECORDED_VERSION]}
     return k8slab.Simulation.from_kubernetes(dump, catalogue=catalogue, seed=seed).run(until, progress=False)
 
 

@@ -211,6 +211,7 @@ class TestLimits:
     @pytest.mark.long
     @pytest.mark.parametrize("has_karpenter", [False, True])
     @pytest.mark.parametrize("seed", range(2))
+    @pytest.mark.filterwarnings("ignore:Karpenter is in a consolidation loop")
     def test_machines_stay_within_a_random_trace_beside_random_interruptions(self, has_karpenter, seed, monkeypatch):
         counts = pd.Series(np.random.default_rng(seed).integers(0, 7, 48), index=300 * np.arange(48))
         scaler = sim.ClusterAutoscaler([group(size=0)])

@@ -26,6 +26,7 @@ from k8slab.domain.cluster.state_codes import NODE_ADDED_EVENT
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, allowed_disruptions
+from k8slab.domain.node_autoscaling.karpenter.consolidation import order_by_cost
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 
 # Pod events that restart a node's consolidate_after timer.
@@ -108,6 +109,7 @@ class CandidateFinder:
         self._active: list[tuple[ActiveBudget, ...]] = []
         self._active_until_ns = 0
         self._consolidate_after_ns = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
+        self._expire_after_ns = np.array([pool.expire_after_ns for pool in pools], dtype=np.int64)
         self._has_delays = bool(self._consolidate_after_ns.any())
         self._consolidates = np.array([pool.consolidation != WHEN_EMPTY for pool in pools], dtype=np.bool_)
         # The blocked nodes of the last `find`, by row, with the reason.
@@ -301,6 +303,13 @@ class CandidateFinder:
         price = self._offerings.price[self._group[nodes]]
         cost = _NODE_BASE_COST + costs.cost[nodes]
         return Candidates(nodes, self._pool[nodes], price, cost, costs.pod_counts[nodes])
+
+    def by_disruption_cost(self, candidates: Candidates, now_ns: int) -> Candidates:
+        """Return the candidates in the order of `order_by_cost`."""
+        rows = candidates.rows
+        cost = self._pods.node_costs().total_cost[rows]
+        age_ns = now_ns - self._joined_ns[rows]
+        return candidates.take(order_by_cost(cost, age_ns, self._expire_after_ns[candidates.pool]))
 
     def older_than(self, spans_ns: Ints, now_ns: int) -> Candidates:
         """Return the nodes that have reached their pool's maximum age and are not marked for deletion."""

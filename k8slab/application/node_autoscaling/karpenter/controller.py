@@ -43,6 +43,7 @@ from k8slab.domain.cluster.resources import PODS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.karpenter.batching import BATCH_IDLE_NS, BATCH_MAX_NS, BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
+from k8slab.domain.node_autoscaling.karpenter.versions import Version
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import NO_BATCH_WINDOW, NO_SCANS, BatchingWindow, ScanSchedule
@@ -65,6 +66,7 @@ class KarpenterConfig:
     starts              : the UTC date at time 0
     node_ages_ns        : the age at time 0 of initial nodes, by name
     pod_event_ages_ns   : how long before time 0 the last pod event of initial nodes was, by name
+    version             : the version of Karpenter whose rules apply
     """
 
     idle_ns: int = BATCH_IDLE_NS
@@ -78,6 +80,7 @@ class KarpenterConfig:
     starts: datetime = DEFAULT_START
     node_ages_ns: Mapping[str, int] = field(default_factory=dict)
     pod_event_ages_ns: Mapping[str, int] = field(default_factory=dict)
+    version: Version = field(default=Version())
 
 
 @dataclass(frozen=True, eq=False)
@@ -203,6 +206,7 @@ class Karpenter:
             offerings,
             self._unplaced,
             reasons,
+            version=config.version,
             spot_to_spot=config.spot_to_spot,
         )
         static = np.array([pool.replicas is not None for pool in pools], dtype=np.bool_)[offerings.pool]

@@ -11,6 +11,8 @@ from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.errors import InputError
 
 REASONS: Final = ("Empty", "Underutilized", "Drifted")
+# A budget can also limit node repair, which is not simulated.
+BUDGET_REASONS: Final = (*REASONS, "Unhealthy")
 UNLIMITED: Final = 2**31 - 1
 
 

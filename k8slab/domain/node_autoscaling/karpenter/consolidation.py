@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.cluster.columns import NEVER
 from k8slab.units import counted
 
 # The maximum number of nodes in one multi-node consolidation.
@@ -18,10 +19,25 @@ MIN_SPOT_TYPES: Final = 15
 SPOT: Final = "spot"
 
 
-def candidate_order(price: Floats, cost: Floats) -> Ints:
+def order_by_cost(cost: Floats, age_ns: Ints, expire_after_ns: Ints) -> Ints:
+    """Return candidate indices, int64[N], by increasing disruption cost. The sort is stable.
+
+    cost            : float64[N]  the eviction cost of all pods of each node
+    expire_after_ns : int64[N]    the age at which each node expires, or NEVER
+
+    The cost of a node that expires falls to 0 over its lifetime.
+
+    >>> order_by_cost(np.array([2.0, 1.0, 3.0]), np.array([0, 0, 9]), np.array([10, 10, 10])).tolist()
+    [2, 1, 0]
+    """
+    lifetime_left = np.where(expire_after_ns == NEVER, 1.0, np.maximum(1 - age_ns / expire_after_ns, 0.0))
+    return (cost * lifetime_left).argsort(kind="stable")
+
+
+def order_by_price(price: Floats, cost: Floats) -> Ints:
     """Return candidate indices, int64[N], by decreasing price / disruption cost. The sort is stable.
 
-    >>> candidate_order(np.array([1.0, 3.0, 2.0]), np.array([1.0, 6.0, 1.0])).tolist()
+    >>> order_by_price(np.array([1.0, 3.0, 2.0]), np.array([1.0, 6.0, 1.0])).tolist()
     [2, 0, 1]
     """
     return (-(price / cost)).argsort(kind="stable")

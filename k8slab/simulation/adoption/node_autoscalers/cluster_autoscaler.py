@@ -29,6 +29,7 @@ from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 # The size limits of a group if neither the status nor the flags list any groups.
 _ASSUMED_MIN_SIZE: Final = 1
 _ASSUMED_MAX_SIZE: Final = 1000
+_MODELED_MINOR: Final = 36
 # Before 1.33, the expander was random, and a kube-system pod blocked its node at any age.
 _DEFAULTS_BEFORE_1_33: Final = {"expander": "random", "blocking_system_pod_timeout": "36500d"}
 
@@ -209,6 +210,10 @@ def _configured(
 def _defaults_of_version(dump: Dump, workload: ApiObject | None) -> dict[str, Any]:
     container = None if workload is None else components.find_container(workload.content, components.AUTOSCALER)
     version = re.search(r":v?1\.([0-9]+)\.", str(container.get("image"))) if container else None
+    if version is not None and int(version[1]) > _MODELED_MINOR:
+        dump.report.add(
+            "newer-autoscaler", f"cluster-autoscaler 1.{version[1]} follows the rules of 1.{_MODELED_MINOR}"
+        )
     if version is None or int(version[1]) >= 33:
         return {}
     dump.report.add("autoscaler-version", f"1.{version[1]}")

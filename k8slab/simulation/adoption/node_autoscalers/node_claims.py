@@ -7,13 +7,11 @@ from typing import Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.karpenter.versions import LATEST, Version
 
-# The first release that consolidates as the model does.
-_MODELED_VERSION: Final = (1, 14)
 # These drift reasons follow from the NodePool, which a what-if question may edit.
 _POOL_DRIFT_REASONS: Final = ("NodePoolDrifted", "RequirementsDrifted")
-_IMAGE: Final = re.compile(r"karpenter(?:/controller|-controller)?:v?([0-9]+)\.([0-9]+)\.")
-_VERSION_LABEL: Final = re.compile(r"v?([0-9]+)\.([0-9]+)\.")
+_IMAGE_TAG: Final = re.compile(r"karpenter(?:/controller|-controller)?:([^@]+)")
 
 
 def pod_event_ages(dump: Dump, nodes: Collection[str]) -> dict[str, float]:
@@ -60,17 +58,25 @@ def report_booting_nodes(dump: Dump) -> None:
             dump.report.add("booting-claim", claim.name)
 
 
-def report_older_version(dump: Dump) -> None:
-    """Add a notice if the dump's Karpenter is older than the modeled version."""
-    versions = {_version(deployment) for deployment in dump.of("Deployment")}
-    for major, minor in sorted(version for version in versions if version and version < _MODELED_VERSION):
-        dump.report.add("karpenter-version", f"{major}.{minor}")
+def karpenter_version(dump: Dump) -> str | None:
+    """Return the version of the dump's Karpenter, or None if it is unknown. Report one that is not fully modeled."""
+    versions = [_version(item, item.spec.inside("template", "spec")) for item in dump.of("Deployment")]
+    if not any(versions):
+        versions = [_version(pod, pod.spec) for pod in dump.of("Pod") if "karpenter" in pod.name]
+    version = max(filter(None, versions), key=lambda item: (item.release, item.patch or 0), default=None)
+    if version is None:
+        return None
+    if not version.destinations_settle:
+        dump.report.add("karpenter-version", str(version))
+    if version.release > LATEST:
+        dump.report.add("newer-autoscaler", f"Karpenter {version} follows the rules of {Version()}")
+    return str(version)
 
 
-def _version(deployment: ApiObject) -> tuple[int, int] | None:
-    """Return the major and minor version of Karpenter, from the image or else the chart's labels."""
-    containers = deployment.spec.inside("template", "spec").items("containers")
-    matches = [_IMAGE.search(container.text("image")) for container in containers]
-    if deployment.labels.get("app.kubernetes.io/name") == "karpenter":
-        matches.append(_VERSION_LABEL.match(deployment.labels.get("app.kubernetes.io/version", "")))
-    return next(((int(match[1]), int(match[2])) for match in matches if match), None)
+def _version(workload: ApiObject, pod_spec: Fields) -> Version | None:
+    """Return the version of Karpenter that a Deployment or a pod runs, from the image or else the chart's labels."""
+    matches = (_IMAGE_TAG.search(container.text("image")) for container in pod_spec.items("containers"))
+    texts = [match[1] for match in matches if match]
+    if workload.labels.get("app.kubernetes.io/name") == "karpenter":
+        texts.append(workload.labels.get("app.kubernetes.io/version", ""))
+    return next(filter(None, map(Version.parse, texts)), None)

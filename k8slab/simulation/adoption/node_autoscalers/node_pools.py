@@ -27,9 +27,9 @@ from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
 from k8slab.simulation.adoption.node_autoscalers.node_claims import (
     drifted_by_provider,
+    karpenter_version,
     pod_event_ages,
     report_booting_nodes,
-    report_older_version,
 )
 from k8slab.simulation.adoption.node_autoscalers.offered_types import offered_types
 from k8slab.simulation.adoption.node_descriptions import node_type
@@ -75,9 +75,14 @@ def adopt_node_pools(
         dump.report.add("node-age", count=len(ages))
     starts = DEFAULT_START if dump.taken_ns is None else datetime.fromtimestamp(dump.taken_ns / SECOND_NS, UTC)
     event_ages = _pod_event_ages(dump, pools, [cluster.names[row] for row in reader.group_of_row])
-    karpenter = Karpenter(node_pools=pools, node_ages=ages or None, starts=starts, pod_event_ages=event_ages or None)
+    karpenter = Karpenter(
+        node_pools=pools,
+        node_ages=ages or None,
+        starts=starts,
+        pod_event_ages=event_ages or None,
+        version=karpenter_version(dump),
+    )
     report_booting_nodes(dump)
-    report_older_version(dump)
     if POOL_LABEL not in cluster.labels:
         return [karpenter], cluster
 
