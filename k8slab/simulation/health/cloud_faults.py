@@ -142,7 +142,8 @@ class SpotCapacity(SpotFault):
     termination_handler : bool, default False
         Whether a node is drained at its warning. Karpenter always drains its own nodes.
     nodes : mapping of str to str, optional
-        The labels of the nodes to limit, in place of the providers' spot labels.
+        The labels of the nodes to limit, in place of the providers' spot labels. A run is refused if it can have such a
+        node in a zone or of a type for which no trace has a row.
     columns, units : mapping, optional
         The heading and the unit of each field of a table, as for `Cluster.load`.
     start : str or datetime, optional

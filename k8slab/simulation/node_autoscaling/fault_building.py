@@ -25,6 +25,9 @@ def build_cloud_faults(world: World, faults: Sequence[Fault], autoscalers: Seque
             world.calendar.add(interrupter)
         elif isinstance(fault, SpotCapacity):
             world.calendar.add(CapacityInterrupter(world, fault, ensure_components(world, autoscalers).nodes))
+    with_traces = list(world.find_controllers(CapacityInterrupter))
+    for with_trace in with_traces:
+        with_trace.check_coverage(with_traces)
 
 
 def _reject_launches(world: World, fault: UnavailableOfferings) -> None:

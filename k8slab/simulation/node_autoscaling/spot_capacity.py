@@ -4,7 +4,8 @@ A machine counts against the capacity from its launch to its termination. One th
 launch, but is no part of the excess.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 lazy import pandas as pd
@@ -14,16 +15,42 @@ from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.domain.arrays import Ints
 from k8slab.domain.cluster.columns import NEVER
+from k8slab.domain.cluster.pod_spec import ZONE
+from k8slab.domain.cluster.spot import SPOT_LABELS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.simulation.health.cloud_faults import SpotCapacity
+from k8slab.simulation.health.fault_base import has_labels
 from k8slab.simulation.health.fault_times import PERMANENT_NS
 from k8slab.simulation.node_autoscaling.cloud import INTERRUPTED, Lease
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.interruptions import Offering, SpotInterrupter, offering_of, spot_offerings
 from k8slab.simulation.node_autoscaling.providers import type_name
 from k8slab.simulation.runtime.world import World
 from k8slab.units import format_duration, listed
+
+
+class _Source(NamedTuple):
+    """A node group, or a node without one.
+
+    labels     : the labels of its nodes
+    type_names : the names of a group's instance type. A spot offer has a name of its own besides that of its machine
+    """
+
+    labels: Mapping[str, str]
+    type_names: tuple[str, ...] = ()
+
+
+def _ungrouped_nodes(world: World, nodes: NodeManager) -> dict[int, _Source]:
+    """Return the nodes without a group, by row."""
+    rows = np.flatnonzero(world.state.node_alive & (nodes.group_of() < 0)).tolist()
+    return {row: _Source(world.state.node_labels(row)) for row in rows}
+
+
+def _groups(world: World) -> list[_Source]:
+    groups = () if world.parts.cloud is None else world.parts.cloud.node_groups
+    return [_Source(item.node_labels(), (item.instance_type.name, type_name(item.instance_type))) for item in groups]
 
 
 class CapacityPool:
@@ -120,6 +147,8 @@ class CapacityInterrupter(SpotInterrupter):
         self._end_ns = fault._end_ns
         self.notices = list(fault._trace.notices)
         self.pools: list[CapacityPool] = []
+        self._ungrouped = _ungrouped_nodes(world, nodes)
+        self._groups = _groups(world)
         offerings = spot_offerings(world, fault)
         unused = []
         for (instance_type, zone), rows in fault._trace.changes.groupby(["instance_type", "zone"]):
@@ -146,15 +175,9 @@ class CapacityInterrupter(SpotInterrupter):
 
     def _new_pool(self, key: Offering, rows: pd.DataFrame) -> CapacityPool | None:
         """Return the pool of a zone and type, or None if it covers no node and no group."""
-        state = self._world.state
         cloud = self._world.parts.cloud
-        ungrouped = np.flatnonzero(state.node_alive & (self._nodes.group_of() < 0)).tolist()
-        leases = [Lease(-1, 0, 0, node_row=row) for row in ungrouped if self._covers(key, state.node_labels(row))]
-        groups = [
-            number
-            for number, group in enumerate(() if cloud is None else cloud.node_groups)
-            if self._covers(key, group.node_labels(), group.instance_type.name, type_name(group.instance_type))
-        ]
+        leases = [Lease(-1, 0, 0, node_row=row) for row, node in self._ungrouped.items() if self._applies(key, node)]
+        groups = [number for number, group in enumerate(self._groups) if self._applies(key, group)]
         if not (leases or groups):
             return None
         pool = CapacityPool(self._world, self._nodes, key, rows, self._end_ns)
@@ -168,11 +191,42 @@ class CapacityInterrupter(SpotInterrupter):
                 pool.unannounced = sum(cloud.groups[group].max_size for group in groups)
         return pool
 
-    def _covers(self, key: Offering, labels: Mapping[str, str], *type_names: str) -> bool:
-        """Return whether a limit applies to a node. A spot offer has a name of its own besides that of its machine."""
-        instance_type, zone = offering_of(labels)
-        is_matched = key.instance_type in ("", instance_type, *type_names) and key.zone in ("", zone)
-        return is_matched and self._fault.reclaims(labels)
+    def _applies(self, key: Offering, source: _Source) -> bool:
+        """Return whether the limit of a zone and type applies to a node or a group."""
+        instance_type, zone = offering_of(source.labels)
+        is_matched = key.instance_type in ("", instance_type, *source.type_names) and key.zone in ("", zone)
+        return is_matched and self._fault.reclaims(source.labels)
+
+    def _covers(self, source: _Source) -> bool:
+        return any(self._applies(Offering(pool.instance_type, pool.zone), source) for pool in self.pools)
+
+    def check_coverage(self, interrupters: Sequence[CapacityInterrupter]) -> None:
+        """Raise InputError if the fault selects nodes that none of the run's traces covers.
+
+        Such nodes would be unlimited and never interrupted, so an autoscaler would move all pods to them.
+        """
+        selected = [item for item in (*self._ungrouped.values(), *self._groups) if self._fault.reclaims(item.labels)]
+        uncovered = [item.labels for item in selected if not any(other._covers(item) for other in interrupters)]
+        if not uncovered:
+            return
+        covered = [item.labels for item in selected if self._covers(item)]
+        raise InputError(
+            f"fault {self._fault.name!r}: the trace has no row for {_text(set(map(offering_of, uncovered)))}, so these "
+            "spot nodes would be unlimited and never interrupted. Add rows for them, or remove them from the cluster "
+            f"and its autoscaler. {self._how_to_select(covered, uncovered)}"
+        )
+
+    def _how_to_select(self, covered: list[Mapping[str, str]], uncovered: list[Mapping[str, str]]) -> str:
+        """Return a sentence with the value of `nodes` that selects only nodes that the trace covers."""
+        first = covered[0]
+        selecting = dict(self._fault.nodes) or {key: first[key] for key in SPOT_LABELS if key in first}
+        for keys in ((ZONE,), (TYPE_LABEL,), (ZONE, TYPE_LABEL)):
+            nodes = selecting | {key: first[key] for key in keys if key in first}
+            if not any(has_labels(labels, nodes) for labels in uncovered):
+                break
+        if all(has_labels(labels, nodes) for labels in covered):
+            return f"To leave them unlimited on purpose, pass nodes={nodes}"
+        return f"To leave them unlimited on purpose, use one fault for each part of the trace, such as nodes={nodes}"
 
     def next_ns(self, now_ns: int) -> int | None:
         # A run to completion is stopped once it passes the end of the trace.

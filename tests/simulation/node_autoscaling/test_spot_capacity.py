@@ -1,5 +1,6 @@
 """Spot capacity that follows a trace: its readers, and its effect on each source of nodes."""
 
+import ast
 import io
 import json
 import pickle
@@ -17,6 +18,7 @@ from k8slab.simulation.node_autoscaling.spot_capacity import CapacityInterrupter
 from k8slab.simulation.runtime.assembly import assemble
 
 ZONE = "topology.kubernetes.io/zone"
+TYPE = "node.kubernetes.io/instance-type"
 SPOT_LABEL = {"karpenter.sh/capacity-type": "spot"}
 ON_DEMAND = sim.InstanceType(name="box", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1.0, boot="60s")
 SPOT = replace(ON_DEMAND, name="box-spot", price_per_hour=0.3, labels=SPOT_LABEL)
@@ -163,7 +165,8 @@ class TestLimits:
     def test_row_limits_the_total_that_it_covers(self, keys, left):
         big = replace(SPOT, name="big")
         groups = [group("a", size=2), group("big-a", big, size=2), group("big-b", big, "b", size=2)]
-        fault = sim.SpotCapacity(pd.DataFrame({"time_s": [0], "available": 1, **keys}))
+        nodes = SPOT_LABEL | {{"zone": ZONE, "instance_type": TYPE}[key]: name for key, name in keys.items()}
+        fault = sim.SpotCapacity(pd.DataFrame({"time_s": [0], "available": 1, **keys}), nodes=nodes)
         run = run_of(scaled([fault], [*groups, group("regular", ON_DEMAND, size=2)], web(0)), "5m")
         assert (machines(run, 200), machines(run, 200, "regular")) == (left, 2)
 
@@ -250,6 +253,35 @@ class TestCoverage:
         with pytest.raises(InputError, match="No node or group has a spot label"):
             scaled([capacity(DIP)], [group(machine=ON_DEMAND)]).check()
 
+    @pytest.mark.parametrize(
+        ("keys", "uncovered", "advice"),
+        [
+            ({"zone": ["a"]}, "big in b and box-spot in c", "pass"),
+            ({"instance_type": ["big"]}, "box-spot in a and box-spot in c", "pass"),
+            ({"zone": ["a"], "instance_type": ["big"]}, "big in b, box-spot in a and box-spot in c", "pass"),
+            ({"zone": ["a", "b"]}, "box-spot in c", "use one fault for each part"),
+        ],
+    )
+    def test_offering_without_a_row_is_refused_with_a_selection_that_works(self, keys, uncovered, advice):
+        big = replace(SPOT, name="big")
+        groups = [group("a"), group("big-a", big), group("big-b", big, "b"), group("c", zone="c", size=0)]
+        trace = pd.DataFrame({"time_s": 0, "available": 1, **keys})
+        with pytest.raises(InputError, match=f"no row for {uncovered}, so .* on purpose, {advice}") as caught:
+            scaled([sim.SpotCapacity(trace)], groups).check()
+        nodes = ast.literal_eval(str(caught.value).rpartition("nodes=")[2])
+        scaled([sim.SpotCapacity(trace, nodes=nodes)], groups).check()
+
+    def test_fixed_node_without_a_row_is_refused(self):
+        labels = {f"label:{key}": label for key, label in (SPOT_LABEL | {ZONE: ["a", "b"]}).items()}
+        cluster = k8slab.Cluster.from_frame({"node": ["x", "y"], "cpu": 4, "memory": "16Gi", **labels})
+        with pytest.raises(InputError, match="no row for b, so"):
+            k8slab.Simulation(cluster, web(), faults=[capacity(DIP)]).check()
+
+    def test_each_zone_can_have_a_fault_of_its_own(self):
+        faults = [capacity({0: 1}, "a"), capacity({0: 2}, "b", name="other")]
+        run = run_of(scaled(faults, [group("a"), group("b", zone="b")], web(0)), "5m")
+        assert (machines(run, 200, "a"), machines(run, 200, "b")) == (1, 2)
+
     def test_unused_zone_and_late_start_are_reported(self):
         with pytest.warns(InputWarning, match="capacity for b, which was not used"):
             run_of(scaled([sim.SpotCapacity({"a": pd.Series(DIP), "b": pd.Series(DIP)})]), "1m")
@@ -284,3 +316,13 @@ def test_plot_of_a_loaded_run_shows_the_capacity_and_the_held_nodes(tmp_path):
     loaded = k8slab.load(tmp_path / "run")
     assert loaded.plot.node_groups().get_legend_handles_labels()[1] == ["spot", "spot capacity", "spot nodes held"]
     assert loaded.methods() == run.methods()
+
+
+@pytest.mark.parametrize("has_autoscaler", [True, False])
+@pytest.mark.parametrize(("machine", "expected"), [(SPOT, (0, "count")), (ON_DEMAND, None)])
+def test_run_without_a_fault_has_the_spot_metrics_if_it_has_spot_nodes(machine, expected, has_autoscaler):
+    simulation = scaled([], [group(machine=machine)])
+    metrics = run_of(simulation if has_autoscaler else simulation.replaced(autoscalers=[]), "5m").metrics
+    assert [metrics.get(f"spot_{name}") for name in ("interruptions", "pods_lost", "pods_killed")] == [expected] * 3
+    assert metrics.get("spot_work_lost") == (expected and (0.0, "s"))
+    assert ("cost_spot" in metrics) == (machine is SPOT and "cost" in metrics)
