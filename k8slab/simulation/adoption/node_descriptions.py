@@ -35,8 +35,6 @@ from k8slab.units import Quantity
 _CORE_PRICE: Final = 0.033
 _GIB_PRICE: Final = 0.0045
 _GPU_PRICE: Final = 0.7
-# The share of the memory on a price list that a node does not report. It is the default of Karpenter.
-_HIDDEN_MEMORY: Final = 0.075
 # A rule reproduces a node if it is within these millicores, and within this share of the memory.
 _CPU_TOLERANCE_MILLI: Final = 10
 _MEMORY_TOLERANCE: Final = 0.03
@@ -53,6 +51,7 @@ class Assumption(Enum):
     PODS_BY_FEWER_INTERFACES = "pods cannot use all network interfaces, as on the dump's nodes"
     PODS_AS_LISTED = "the catalog's pod limit holds, although nodes of the dump exceed theirs"
     RESERVED_BY_RULE = "the system reserves CPU and memory by the provider's rule, which reproduces the dump's nodes"
+    RESERVED_BY_DEFAULT = "the system reserves CPU and memory by the provider's default rule"
     RESERVED_LIKE_NODES = "the system reserves CPU and memory as on the dump's node of the nearest size"
     NOTHING_RESERVED = "the whole machine is allocatable, as on the dump's nodes, although real nodes reserve a part"
     AMD64 = "the architecture is amd64"
@@ -181,21 +180,17 @@ class NodeDescriptions:
         limit = self._pod_limit(listed)
         assumptions = [limit.assumption]
         changed = {PODS: limit.pods}
-        capacity = listed.capacity
         if self._disk_bytes and EPHEMERAL_STORAGE not in amounts:
             changed[EPHEMERAL_STORAGE] = self._disk_bytes
+        described = replace(listed, resources={**listed.resources, **as_quantities(changed)})
         if self._is_machine_size(listed):
-            machine = Machine(name, amounts[CPU], self._reported_memory(amounts[MEMORY]), limit.pods)
-            reserved, assumption = self._reserved(machine)
-            changed[CPU] = machine.cpu_milli - reserved.cpu_milli
-            changed[MEMORY] = machine.memory_bytes - reserved.memory_bytes
-            if min(changed[CPU], changed[MEMORY]) <= 0:
+            reduced, assumption = self._with_reservation(described)
+            if reduced is None:
                 return None
-            capacity = as_quantities({CPU: machine.cpu_milli, MEMORY: machine.memory_bytes})
+            described = reduced
             assumptions.append(assumption)
         if self._has_other_architectures and ARCH not in listed.labels and providers.provider_of(name) is None:
             assumptions.append(Assumption.AMD64)
-        described = replace(listed, resources={**listed.resources, **as_quantities(changed)}, capacity=capacity)
         return Description(described, tuple(filter(None, assumptions)))
 
     # -- the pod limit ---------------------------------------------------------------------------
@@ -313,6 +308,21 @@ class NodeDescriptions:
             for machine, reserved, entry in self._samples
         )
 
+    def _with_reservation(self, whole: InstanceType) -> tuple[InstanceType | None, Assumption]:
+        """Return a node on a whole machine, or None if the system's reservation leaves nothing of the machine."""
+        name = providers.type_name(whole)
+        provider = providers.provider_of(name)
+        # A node of another provider, or without a type, that reserves nothing says nothing about this machine.
+        has_evidence = any(
+            any(reserved) or providers.provider_of(machine.name) is provider for machine, reserved, _ in self._samples
+        )
+        if provider is not None and not has_evidence:
+            return providers.with_default_reservation(whole), Assumption.RESERVED_BY_DEFAULT
+        amounts = whole.amounts()
+        machine = Machine(name, amounts[CPU], self._reported_memory(amounts[MEMORY]), amounts[PODS])
+        reserved, assumption = self._reserved(machine)
+        return providers.with_reservation(whole, machine, reserved), assumption
+
     def _reported_memory(self, nominal_bytes: int) -> int:
         """Return the memory capacity that a node reports, given the memory that the machine is sold with.
 
@@ -322,7 +332,7 @@ class NodeDescriptions:
         for machine, reserved, listed in self._samples:
             hides_memory = machine.memory_bytes < listed.amounts()[MEMORY] if listed else reserved.memory_bytes
             if hides_memory:
-                return _without_hidden_memory(nominal_bytes)
+                return providers.without_hidden_memory(nominal_bytes)
         return nominal_bytes
 
     def _reserved(self, machine: Machine) -> tuple[Reserved, Assumption]:
@@ -364,13 +374,9 @@ def _sample(observed: InstanceType, listed: InstanceType | None) -> _Sample:
     cpu_milli = math.ceil(capacity[CPU] / 1000) * 1000
     memory_bytes = capacity[MEMORY]
     if listed is not None and memory_bytes == allocatable[MEMORY]:  # The dump lacks the node's own capacity.
-        memory_bytes = max(memory_bytes, _without_hidden_memory(listed.amounts()[MEMORY]))
+        memory_bytes = max(memory_bytes, providers.without_hidden_memory(listed.amounts()[MEMORY]))
     reserved = Reserved(max(cpu_milli - allocatable[CPU], 0), max(memory_bytes - allocatable[MEMORY], 0))
     return _Sample(Machine(observed.name, cpu_milli, memory_bytes, allocatable[PODS]), reserved, listed)
-
-
-def _without_hidden_memory(nominal_bytes: int) -> int:
-    return int(nominal_bytes * (1 - _HIDDEN_MEMORY))
 
 
 def _follows_interfaces(machine: Machine, interface_limit: int) -> bool:

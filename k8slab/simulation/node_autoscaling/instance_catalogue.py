@@ -19,11 +19,13 @@ from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
 from k8slab.datasets.tables.prices.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.prices.price_lists import BURSTABLE, ZONES, Row, is_price_list
 from k8slab.datasets.tables.prices.spot_column import parse_spot_cell, spot_cell
+from k8slab.datasets.tables.table import Table
 from k8slab.domain.cluster.api_parsing import expect_list
 from k8slab.domain.cluster.overcommit import RATIO_NAMES
 from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.cluster.resources import PODS, column_of
-from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.dates import with_attributes
+from k8slab.domain.notices import READ_AS, Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import is_frame
 from k8slab.files.documents import parse_toml
@@ -31,8 +33,14 @@ from k8slab.files.text import TextSource, read_text, source_name
 from k8slab.simulation.distributions import LogNormal
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType, format_resources, type_ratios
 from k8slab.simulation.node_autoscaling.node_labels import REGION
-from k8slab.simulation.node_autoscaling.providers import with_named_hardware
-from k8slab.units import counted
+from k8slab.simulation.node_autoscaling.providers import (
+    is_whole_machine,
+    provider_of,
+    type_name,
+    with_default_reservation,
+    with_named_hardware,
+)
+from k8slab.units import counted, listed
 
 _FIELDS: Final = (
     "instance_type", "family", "price_per_hour", "boot", "boot_sigma", "launch_failure", "limit", "labels", "taints",
@@ -109,6 +117,10 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
           the rows of a type's zones. An empty cell or 0 means that the price is unknown
         - `region` and `arch`
         - `network_interfaces` with `ips_per_interface` or `max_ips`, which give `pods` as on EKS
+
+        A row with the name of a machine of AWS, Google Cloud or Azure and whole cores gives the size of that machine.
+        Its type has what EKS, GKE or AKS leaves to pods, such as 1930m and 29 pods for m5.large. All other sizes are
+        allocatable, as are those of a table with the column `pods`, of a saved catalog and of a TOML file.
 
         CSV files follow the same rules as tables of nodes and pods (docs/reference/tables.md). A TOML file has one
         ``[[instance_type]]`` table per type, whose keys are the arguments of `InstanceType`.
@@ -245,7 +257,7 @@ def as_catalogue(
         raise InputError(f"{where}: catalogue={value!r}; expected an InstanceCatalogue or a file path")
     if dump is not None and (entry := next(filter(type_ratios, value.values()), None)):
         raise InputError(f"{where}: {entry} has an overcommit, which the nodes of a dump cannot have. Remove it")
-    return value
+    return value if dump is None else InstanceCatalogue(map(_as_listed, value.values()), value.source)
 
 
 def _is_source(value: object) -> TypeIs[TextSource | pd.DataFrame]:
@@ -261,14 +273,47 @@ def _read(path: TextSource | pd.DataFrame, region: str | None, *, has_nodes: boo
         return list(_from_toml(read_text(path, "the catalogue"), name)), name
     table = open_table(path, INSTANCE_TYPES, "the catalogue")
     types = [with_named_hardware(item) for item in _from_rows(read_catalogue_rows(table, region))]
-    if is_price_list(table) and PODS not in table.headings and not has_nodes:
-        message = (
-            f"{table.origin}: without a cluster dump, the sizes are read as allocatable. A provider's list includes "
-            "what a node reserves for the system, so real nodes hold fewer pods."
-        )
-        table.notices.append(Notice("machine-sizes", message))
+    # A table with pod limits describes nodes, and so does one that `save` has written.
+    is_allocatable = PODS in table.headings or table.stamp is not None or table.layout.is_saved(table.written)
+    if not (is_allocatable or has_nodes):
+        types = _as_nodes(types, table)
     emit_warnings(table.notices)
     return types, name
+
+
+def _as_nodes(types: list[InstanceType], table: Table) -> list[InstanceType]:
+    """Take the default reservation of their provider from the whole machines among a table's types."""
+    nodes = []
+    too_small = []
+    for item in types:
+        if not is_whole_machine(item):
+            nodes.append(item)
+        elif (node := with_default_reservation(item)) is not None:
+            nodes.append(with_attributes(node, _whole_machine=item))  # See `_as_listed`.
+        else:
+            too_small.append(item.name)
+    if count := sum(map(is_whole_machine, types)):
+        message = (
+            f"{table.origin}: took what EKS, GKE or AKS reserves for the system from the sizes of "
+            f"{counted(count, 'instance type')}. In a table with the column pods, the sizes count as allocatable."
+        )
+        table.notices.append(Notice(READ_AS, message))
+    if too_small:
+        message = f"{table.origin}: skipped {listed(too_small)}, of which the system would reserve everything."
+        table.notices.append(Notice("small-machines", message, len(too_small)))
+    unknown = [item.name for item in types if provider_of(type_name(item)) is None]
+    if unknown and is_price_list(table):
+        message = (
+            f"{table.origin}: the sizes of {listed(unknown)} are read as allocatable, because no reservation is known "
+            "for such names. If real nodes reserve a part for the system, give the allocatable sizes and a column pods."
+        )
+        table.notices.append(Notice("machine-sizes", message, len(unknown)))
+    return nodes
+
+
+def _as_listed(item: InstanceType) -> InstanceType:
+    """Undo `_as_nodes` for use with a dump, whose nodes show what this cluster reserves. An edited type stays."""
+    return getattr(item, "_whole_machine", item)
 
 
 def region_of_zone(zone: str) -> str:

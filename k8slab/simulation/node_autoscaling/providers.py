@@ -6,7 +6,9 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from k8slab.domain.cluster.resources import is_gpu
+from k8slab.datasets.tables.frames import DEFAULT_PODS
+from k8slab.domain.cluster.plausible_amounts import with_unit
+from k8slab.domain.cluster.resources import CPU, MEMORY, PODS, is_gpu
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType
 from k8slab.simulation.node_autoscaling.node_labels import ARCH
 
@@ -28,6 +30,8 @@ _NAMES: Final = {
     Provider.GOOGLE: re.compile(r"([a-z]\d[a-z]?)-(?:micro|small|medium|(?:standard|(?:high|mega|ultra)[a-z]+)-\d.*)"),
     Provider.AZURE: re.compile(r"Standard_([A-Z]+)\d.*"),
 }
+# Users' own types can have such names too: a family without a generation, or a default flavor of OpenStack.
+_LIKE_AWS: Final = re.compile(r"(?:[a-z-]+|m1)\..+")
 # Each pattern below has alternatives for the names of several providers.
 _ARM: Final = re.compile(r"(?:a1|[a-z]+\d+g[a-z-]*|p6e-gb\d+)\..+|(?:t2a|c4a|n4a|a4x)-.+|Standard_[BDE]\d+p[a-z]*_v\d+")
 _BURSTABLE: Final = re.compile(r"t\d[a-z]?\..+|(?:e2|f1|g1)-(?:micro|small|medium)|Standard_B\d.*")
@@ -219,6 +223,8 @@ class Reserved(NamedTuple):
 _CPU_TIERS: Final = {1000: 0.06, 2000: 0.01, 4000: 0.005, float("inf"): 0.0025}
 _AKS_CPU_TIERS: Final = {1000: 0.06, 2000: 0.04, 4000: 0.02, float("inf"): 0.01}
 _MEMORY_TIERS: Final = {4 * _GIB: 0.25, 8 * _GIB: 0.2, 16 * _GIB: 0.1, 128 * _GIB: 0.06, float("inf"): 0.02}
+# The share of the memory on a price list that a node does not report. It is the default of Karpenter.
+_HIDDEN_MEMORY: Final = 0.075
 _EVICTION_BYTES: Final = 100 * MIB
 # What GKE reserves on a machine with shared cores.
 _SHARED_CORE_MILLI: Final = 1060
@@ -263,8 +269,50 @@ def _aks_before_1_29(machine: Machine) -> Reserved:
     )
 
 
+# The first rule of each provider is its default.
 RESERVATION_RULES: Final[Mapping[Provider, tuple[Callable[[Machine], Reserved], ...]]] = {
     Provider.AWS: (_eks_by_interfaces, _eks),
     Provider.GOOGLE: (_gke,),
     Provider.AZURE: (_aks, _aks_before_1_29),
 }
+
+
+def without_hidden_memory(nominal_bytes: int) -> int:
+    """Return the memory that the operating system reports on a machine that is sold with this much."""
+    return int(nominal_bytes * (1 - _HIDDEN_MEMORY))
+
+
+def is_whole_machine(listed: InstanceType) -> bool:
+    """Return whether a type has a provider's name, and a size from which no reservation has been taken yet."""
+    name = type_name(listed)
+    if provider_of(name) is None or _LIKE_AWS.fullmatch(name):
+        return False
+    return listed.capacity is None and not listed.amounts()[CPU] % 1000
+
+
+def with_default_reservation(listed: InstanceType) -> InstanceType | None:
+    """Return a node of EKS, GKE or AKS on a whole machine, or None if the reservation leaves nothing of it.
+
+    >>> m5 = InstanceType(name="m5.large", resources={"cpu": 2, "memory": "8Gi"}, price_per_hour=0.096)
+    >>> amounts = with_default_reservation(m5).amounts()
+    >>> amounts["cpu"], amounts["memory"] // MIB, amounts["pods"]
+    (1930, 6903, 29)
+    """
+    name = type_name(listed)
+    provider = provider_of(name)
+    assert provider is not None, name
+    amounts = listed.amounts()
+    pods = amounts[PODS] if PODS in listed.resources else interface_pod_limit(name) or DEFAULT_PODS
+    machine = Machine(name, amounts[CPU], without_hidden_memory(amounts[MEMORY]), pods)
+    return with_reservation(listed, machine, RESERVATION_RULES[provider][0](machine))
+
+
+def with_reservation(listed: InstanceType, machine: Machine, reserved: Reserved) -> InstanceType | None:
+    """Return a type with the capacity of a machine and what is allocatable of it, or None if that is nothing."""
+    cpu_milli = machine.cpu_milli - reserved.cpu_milli
+    memory_bytes = machine.memory_bytes - reserved.memory_bytes
+    if min(cpu_milli, memory_bytes) <= 0:
+        return None
+    allocatable = {PODS: machine.pods, CPU: with_unit(CPU, cpu_milli), MEMORY: with_unit(MEMORY, memory_bytes)}
+    capacity = {CPU: with_unit(CPU, machine.cpu_milli), MEMORY: with_unit(MEMORY, machine.memory_bytes)}
+    return replace(listed, resources={**listed.resources, **allocatable}, capacity=capacity)

@@ -45,7 +45,14 @@ def path(tmp_path):
 
 def facts(catalogue):
     return [
-        (name, item.amounts()["cpu"], item.amounts()["pods"], item.labels.get(ARCH), item.zones, item.burstable)
+        (
+            name,
+            item.capacity_amounts()["cpu"],
+            item.amounts()["pods"],
+            item.labels.get(ARCH),
+            item.zones,
+            item.burstable,
+        )
         for name, item in catalogue.items()
     ]
 
@@ -58,7 +65,7 @@ def test_rows_of_one_region_are_merged_over_its_zones(path):
         catalogue = InstanceCatalogue.load(path(BY_ZONE), region="eu-west-1")
     assert facts(catalogue) == [
         ("q1.large", 2000, 110, "arm64", ("euw1-az1", "euw1-az2"), False),
-        ("g4ad.xlarge", 4000, 110, "amd64", ("euw1-az1",), False),
+        ("g4ad.xlarge", 4000, 8, "amd64", ("euw1-az1",), False),
     ]
     assert (catalogue["q1.large"].price_per_hour, catalogue["g4ad.xlarge"].amounts()["amd.com/gpu"]) == (0.05, 1)
 
@@ -89,7 +96,7 @@ def test_interfaces_give_the_pod_limit(path):
     ]
     assert facts(InstanceCatalogue.load(path(COMPARISON))) == [
         ("q1.large", 2000, 35, None, (), True),
-        ("m6g.large", 2000, 110, "arm64", (), False),
+        ("m6g.large", 2000, 29, "arm64", (), False),
     ]
 
 

@@ -81,19 +81,19 @@ def test_missing_extra_is_named(workbook, monkeypatch):
 def test_price_list_is_read_as_downloaded(tmp_path, heading):
     (tmp_path / "prices.csv").write_text(
         f'"Name","API Name","Instance Memory","vCPUs","{heading}","Windows On Demand cost"\n'
-        '"Q1 Nano","q1.nano","0.5 GiB","2 vCPUs     for a    1h 12m    burst","$0.0042 hourly","unavailable"\n'
+        '"Q1 Nano","t3.nano","0.5 GiB","2 vCPUs     for a    1h 12m    burst","$0.0042 hourly","unavailable"\n'
         '"Q1 Metal","q1.metal","6,144.0 GiB","448 vCPUs","unavailable","$9 hourly"\n'
         '"Q1 Huge","q1.huge","1,024.0 GiB","128 vCPUs","$1,460.00 monthly","$9 hourly"\n'
     )
     with pytest.warns(InputWarning) as caught:
         catalogue = InstanceCatalogue.load(tmp_path / "prices.csv")
     found = {name: (entry.amounts()["cpu"], entry.price_per_hour) for name, entry in catalogue.items()}
-    assert found == {"q1.nano": (2000, 0.0042), "q1.huge": (128_000, 2.0)}
+    assert found == {"t3.nano": (1930, 0.0042), "q1.huge": (128_000, 2.0)}
     assert catalogue["q1.huge"].amounts()["memory"] == 2**40
     messages = " ".join(str(warning.message) for warning in caught)
     assert "skipped 1 instance type without a price or size: q1.metal" in messages
-    assert "CPU credits can always use all vCPUs: q1.nano" in messages
-    assert "read as allocatable" in messages
+    assert "CPU credits can always use all vCPUs: t3.nano" in messages
+    assert "the sizes of q1.huge are read as allocatable" in messages
     assert "names no period" not in messages
 
 
