@@ -20,6 +20,7 @@ from k8slab.datasets.kubernetes import templates
 from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.keda import Target, horizontal_autoscalers, report_scaled_objects
 from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, is_applied, pods_by_controller
 from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
@@ -61,6 +62,7 @@ def expand_controllers(dump: Dump, nodes: NodeSource, *, simulated: bool = False
 
     With `simulated`, existing pods stay, because simulated controllers will scale down and roll out.
     """
+    report_scaled_objects(dump)
     return _Expansion(dump, nodes, simulated).run()
 
 
@@ -77,10 +79,7 @@ class _Expansion:
         self._pods = [self._applied_pod(pod) for pod in dump.of("Pod")]
         self._index = dump.reused(PodIndex, self._pods)
         # The HorizontalPodAutoscalers by the kind, namespace and name of their target.
-        self._autoscalers = {}
-        for autoscaler in dump.of("HorizontalPodAutoscaler"):
-            target = autoscaler.spec.inside("scaleTargetRef")
-            self._autoscalers[target.text("kind"), autoscaler.namespace, target.text("name")] = autoscaler
+        self._autoscalers = {Target.of(item): item for item in horizontal_autoscalers(dump)}
 
     @cached_property
     def _now_ns(self) -> int | None:
@@ -178,7 +177,7 @@ class _Expansion:
             return len(templates.daemon_nodes(template, self._nodes))
         if controller.kind == "Job":
             return desired_job_pods(controller, pods)
-        autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
+        autoscaler = self._autoscalers.get(Target(controller.kind, controller.namespace, controller.name))
         replicas = desired_replicas(controller, autoscaler, self._report)
         if controller.spec.get("replicas") is None:
             return max(replicas, running)  # An object without the field does not scale its pods down.

@@ -64,6 +64,11 @@ NOTICE_KINDS: Final = {
     "unknown-kind": NoticeKind(
         "object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}.", max_details=_ALL_NAMES
     ),
+    "keda": NoticeKind(
+        "workload",
+        "KEDA may give {0} other replicas, because a part of its scaling is not modeled: {1}.",
+        max_details=_ALL_NAMES,
+    ),
     "idle-cron-job": NoticeKind("CronJob", "Schedules are not modeled, so no run starts for {0}: {1}.", Effect.ROUTINE),
     "kueue-object": NoticeKind(
         "Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}.", Effect.IN_ANSWER

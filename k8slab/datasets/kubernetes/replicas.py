@@ -5,6 +5,7 @@ from typing import Any, Final
 from k8slab import limits
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
+from k8slab.datasets.kubernetes.keda import is_never_idle
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
@@ -72,8 +73,10 @@ def is_not_ready(pod: ApiObject) -> bool:
 def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report: Report) -> int:
     """Return spec.replicas. The count of a manifest is brought within the bounds of its autoscaler."""
     replicas = _replica_count(controller.spec, "replicas")
-    # An autoscaler leaves a target with 0 replicas alone.
-    if autoscaler is None or controller.is_live or not replicas:
+    if autoscaler is None or (replicas and controller.is_live):
+        return replicas
+    # An autoscaler leaves a target with 0 replicas alone, but KEDA restores its minimum.
+    if not replicas and not is_never_idle(autoscaler):
         return replicas
     maximum = autoscaler.spec.integer("maxReplicas", 1, MAX_INT32, MAX_INT32)
     bounded = min(max(replicas, _replica_count(autoscaler.spec, "minReplicas")), maximum)

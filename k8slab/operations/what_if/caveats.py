@@ -5,6 +5,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.keda import horizontal_autoscalers
 from k8slab.datasets.kubernetes.notice_kinds import Effect, effect_of
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.checks.verdict import is_in_answer
@@ -96,7 +97,8 @@ def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:
     if after is before:
         return []
     kind = "HorizontalPodAutoscaler"
-    names = [obj.full_name for obj in after.of(kind) if before.get(kind, obj.full_name) is None]
+    existing = {obj.full_name for obj in horizontal_autoscalers(before)}
+    names = [obj.full_name for obj in horizontal_autoscalers(after) if obj.full_name not in existing]
     if not names:
         return []
     message = f"Of {_named(names, kind)}, only the replica bounds are evaluated; load can add pods up to maxReplicas."

@@ -27,6 +27,7 @@ from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.columns import node_table, pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.keda import horizontal_autoscalers, report_scaled_objects
 from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import PodReader, nominated_node, owner_of
 from k8slab.datasets.kubernetes.replicas import is_not_ready
@@ -284,14 +285,17 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
                 f"path of a manifest, but there is no file {source!r}"
             )
         dump.add_source(source)
-    if not (dump.of("HorizontalPodAutoscaler") or dump.of("NodePool") or dump.descheduler_policy):
+    if not (
+        dump.of("HorizontalPodAutoscaler") or dump.scaled_objects or dump.of("NodePool") or dump.descheduler_policy
+    ):
         raise InputError(
             f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}, nor a DeschedulerPolicy"
         )
     if dump.descheduler_policy is not None:
         autoscalers.append(Descheduler(policy=dump.descheduler_policy.content))
     replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
-    for hpa in dump.of("HorizontalPodAutoscaler"):
+    report_scaled_objects(dump)
+    for hpa in horizontal_autoscalers(dump):
         name = hpa.spec.inside("scaleTargetRef").required_text("name")
         name = f"{hpa.namespace}/{name}" if f"{hpa.namespace}/{name}" in replicas else name
         count = replicas.get(name, 1)

@@ -235,6 +235,19 @@ _METRIC: Final = classify(
 _SCALING_RULES: Final = classify(
     "selectPolicy stabilizationWindowSeconds tolerance", policies=classify("periodSeconds type value")
 )
+# The spec of KEDA's ScaledObject. The reported fields act only through triggers whose values are unknown.
+SCALED_OBJECT_SPEC: Final = classify(
+    "minReplicaCount maxReplicaCount triggers",
+    reported="pollingInterval cooldownPeriod initialCooldownPeriod idleReplicaCount fallback",
+    scaleTargetRef=_REFERENCE | classify(irrelevant="envSourceContainerName"),
+    advanced=classify(
+        irrelevant="restoreToOriginalReplicaCount",
+        reported="scalingModifiers",
+        horizontalPodAutoscalerConfig=classify(
+            "name", behavior=classify(scaleDown=_SCALING_RULES, scaleUp=_SCALING_RULES)
+        ),
+    ),
+)
 # What shapes the recommendation is irrelevant, because the recommendation is read from the status.
 _VERTICAL_AUTOSCALER: Final = classify(
     irrelevant="recommenders",

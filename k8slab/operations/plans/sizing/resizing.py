@@ -15,6 +15,7 @@ import pandas as pd
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.keda import horizontal_autoscalers
 from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar, pod_total
 from k8slab.domain.admission.limit_range import LimitRangeItem
 from k8slab.domain.arrays import Floats
@@ -223,7 +224,7 @@ def _targeted(
 ) -> Iterator[tuple[ApiObject, str | None]]:
     """Yield each autoscaler of a kind with its workload."""
     names = {(item.controller.kind, item.controller.full_name): name for name, item in workloads.items()}
-    for autoscaler in dump.of(kind):
+    for autoscaler in horizontal_autoscalers(dump) if kind == _HPA else dump.of(kind):
         target = autoscaler.spec.inside("scaleTargetRef" if kind == _HPA else "targetRef")
         yield autoscaler, names.get((target.text("kind"), f"{autoscaler.namespace}/{target.text('name')}"))
 

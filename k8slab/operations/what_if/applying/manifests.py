@@ -19,7 +19,11 @@ from k8slab.operations.kueue.applied_jobs import source_title
 from k8slab.operations.kueue.gating import report_gated_manifests
 from k8slab.operations.what_if.applying import argo
 from k8slab.operations.what_if.applying.manifest_files import HOOKS, NEXT_RUN, Manifest, Manifests, PodResult
-from k8slab.operations.what_if.applying.scalers import changes_only_thresholds, enforce_autoscalers
+from k8slab.operations.what_if.applying.scalers import (
+    changes_only_thresholds,
+    check_scaled_objects,
+    enforce_autoscalers,
+)
 from k8slab.operations.what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.operations.what_if.checks.components import check_components, check_reloads
 from k8slab.operations.what_if.checks.object_counts import check_object_counts
@@ -78,7 +82,7 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     maybe_new = [entry.item for entry in manifests.entries if not (entry.is_left_out or entry.is_stored)]
     check_object_counts(maybe_new, namespace, before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
-    enforce_autoscalers(dump, before, applied)
+    enforce_autoscalers(dump, before, [*applied, *check_scaled_objects(before, dump)])
     report_gated_manifests(as_given, namespace, dump)
     _record_dry_runs(manifests.pods, before, dump)
 

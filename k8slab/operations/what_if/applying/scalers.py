@@ -2,11 +2,11 @@
 
 import json
 import math
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
+from k8slab.datasets.kubernetes import keda
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
@@ -19,13 +19,8 @@ from k8slab.simulation.adoption.hpa_versions import SOURCES, as_version_2
 
 SCALABLE_KINDS: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _HPA: Final = "HorizontalPodAutoscaler"
-# KEDA's default for maxReplicaCount, and the prefix of the annotations that control KEDA.
-_KEDA_MAXIMUM: Final = 100
-_KEDA_SETTINGS: Final = "autoscaling.keda.sh/"
 # The fields of a ScaledObject that only decide how many replicas it runs up to its maximum, and when.
 _KEDA_TUNING: Final = ("triggers", "maxReplicaCount", "pollingInterval", "cooldownPeriod")
-# The keys of a trigger that hold its threshold. An activation threshold can scale the workload to zero.
-_THRESHOLD: Final = re.compile(r"(?!activation).*(threshold|value|length|count|size)$", re.IGNORECASE)
 _AMOUNTS: Final = ("averageUtilization", "averageValue", "value")
 _DEFAULT_METRIC: Final = {"type": "Resource", "resource": {"name": "cpu", "target": {"averageUtilization": 80}}}
 # The controller ignores a smaller relative distance from the target.
@@ -53,7 +48,7 @@ def maximum_of(scaler: ApiObject) -> int:
     """Return the most replicas that a HorizontalPodAutoscaler or a ScaledObject allows."""
     if scaler.kind == _HPA:
         return scaler.spec.integer("maxReplicas", 1, MAX_INT32, MAX_INT32)
-    return scaler.spec.integer("maxReplicaCount", 0, MAX_INT32, _KEDA_MAXIMUM)
+    return scaler.spec.integer("maxReplicaCount", 0, MAX_INT32, keda.DEFAULT_MAXIMUM)
 
 
 def scaler_of(controller: ApiObject, dump: Dump) -> ApiObject | None:
@@ -69,7 +64,7 @@ def retuned_scalers(entries: Iterable[Manifest], before: Dump, after: Dump) -> I
         old = entry.existing(before) if entry.kind == _HPA else None
         new = None if old is None else after.get(_HPA, old.full_name)
         workload = entry.existing(before) if entry.kind in SCALABLE_KINDS else None
-        scaling = [item for item in after.of(_HPA) if scales(item, workload)] if workload else []
+        scaling = [item for item in keda.horizontal_autoscalers(after) if scales(item, workload)] if workload else []
         if old is not None and new is not None and _may_want_more(old, new):
             scaler = new
         elif changes_only_thresholds(entry, before):
@@ -91,7 +86,7 @@ def changes_only_thresholds(entry: Manifest, dump: Dump) -> bool:
     new = entry.obj
     target = _target_of(new, entry.namespace, dump)
     old = entry.existing(dump)
-    if target is None or any(key.startswith(_KEDA_SETTINGS) for key in changed_metadata_keys(old, new)):
+    if target is None or any(key.startswith(keda.SETTINGS_PREFIX) for key in changed_metadata_keys(old, new)):
         return False
     if maximum_of(new) < max(1, new.spec.integer("minReplicaCount", 0, MAX_INT32, 0)):
         return False
@@ -104,11 +99,30 @@ def changes_only_thresholds(entry: Manifest, dump: Dump) -> bool:
     return bool(new.spec.get("minReplicaCount") == created.spec.integer("minReplicas", 0, MAX_INT32, 1))
 
 
+def check_scaled_objects(before: Dump, dump: Dump) -> list[ApiObject]:
+    """Return the autoscalers that KEDA creates for the applied ScaledObjects.
+
+    Only a new ScaledObject of a workload without an autoscaler is evaluated. The others are reported.
+    """
+    created = []
+    earlier = (*before.scaled_objects, *before.of(_HPA))
+    for scaled in dump.scaled_objects[len(before.scaled_objects) :]:
+        target = keda.Target.of(scaled)
+        autoscaler = keda.created_autoscaler(scaled)
+        if autoscaler is not None:
+            created.append(autoscaler)
+        if not target.name:
+            dump.report.add("unsimulated-change", f"{scaled.title} (it has no target)")
+        elif any(item.title == scaled.title or keda.Target.of(item) == target for item in earlier):
+            dump.report.add("unsimulated-change", f"{scaled.title} (it changes how {target.full_name} is scaled)")
+    return created
+
+
 def enforce_autoscalers(dump: Dump, before: Dump, objects: Collection[ApiObject]) -> None:
     """Scale the target of each applied HorizontalPodAutoscaler for the load in its status, and within its bounds."""
     applied = {obj.title for obj in objects}
     namespaces = {obj.namespace for obj in objects}
-    for autoscaler in dump.of(_HPA):
+    for autoscaler in keda.horizontal_autoscalers(dump):
         if autoscaler.namespace not in namespaces:
             continue
         target = _target_of(autoscaler, autoscaler.namespace, dump)
@@ -203,7 +217,7 @@ def _without_tuning(scaled_object: ApiObject) -> Mapping[str, Any]:
     triggers = []
     for trigger in scaled_object.spec.items("triggers"):
         settings = {
-            key: text for key, text in trigger.inside("metadata").content.items() if not _THRESHOLD.match(str(key))
+            key: text for key, text in trigger.inside("metadata").content.items() if not keda.THRESHOLD.match(str(key))
         }
         triggers.append({**trigger.content, "metadata": settings})
     spec = {key: value for key, value in scaled_object.spec.content.items() if key not in _KEDA_TUNING}
