@@ -177,7 +177,10 @@ def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, 
     """
     workloads = steady.world.workloads
     owners = {name: workloads.owner(name) for name in stuck}
-    untried = {name: _candidates(steady, owner) for name, owner in owners.items()}
+    untried = {}
+    for name, owner in owners.items():
+        terminating = int(np.count_nonzero(is_terminating(steady.world.state, workloads.pods(owner))))
+        untried[name] = _candidates(workloads.spec(owner), workloads.desired(owner), terminating)
     remedies: dict[str, str] = {}
     # The strategies that have worked so far stay in effect in the later runs.
     working: dict[str, Strategy] = {}
@@ -207,12 +210,8 @@ def _finished(steady: SteadyState, names: Iterable[str]) -> list[str]:
     return [name for name in names if workloads.unfinished_rollout(workloads.owner(name)) is None]
 
 
-def _candidates(steady: SteadyState, owner: int) -> list[_Candidate]:
-    """Return other strategies for a workload, the least disruptive first."""
-    workloads = steady.world.workloads
-    spec = workloads.spec(owner)
-    desired = workloads.desired(owner)
-    terminating = int(np.count_nonzero(is_terminating(steady.world.state, workloads.pods(owner))))
+def _candidates(spec: WorkloadSpec, desired: int, terminating: int = 0) -> list[_Candidate]:
+    """Return other strategies for a workload, the least disruptive first. `terminating` pods never go."""
     strategy = spec.strategy
     if spec.kind == "StatefulSet" or strategy.type != "RollingUpdate":
         return []

@@ -35,6 +35,7 @@ from k8slab.simulation.node_autoscaling.instance_types import InstanceType, form
 from k8slab.simulation.node_autoscaling.node_labels import REGION
 from k8slab.simulation.node_autoscaling.providers import (
     is_whole_machine,
+    may_be_own_type,
     provider_of,
     type_name,
     with_default_reservation,
@@ -283,19 +284,21 @@ def _read(path: TextSource | pd.DataFrame, region: str | None, *, has_nodes: boo
 
 def _as_nodes(types: list[InstanceType], table: Table) -> list[InstanceType]:
     """Take the default reservation of their provider from the whole machines among a table's types."""
+    machines = [item for item in types if is_whole_machine(item)]
+    machine_names = set() if all(map(may_be_own_type, machines)) else {item.name for item in machines}
     nodes = []
     too_small = []
     for item in types:
-        if not is_whole_machine(item):
+        if item.name not in machine_names:
             nodes.append(item)
         elif (node := with_default_reservation(item)) is not None:
             nodes.append(with_attributes(node, _whole_machine=item))  # See `_as_listed`.
         else:
             too_small.append(item.name)
-    if count := sum(map(is_whole_machine, types)):
+    if machine_names:
         message = (
             f"{table.origin}: took what EKS, GKE or AKS reserves for the system from the sizes of "
-            f"{counted(count, 'instance type')}. In a table with the column pods, the sizes count as allocatable."
+            f"{counted(len(machine_names), 'instance type')}. With a column pods, the sizes count as allocatable."
         )
         table.notices.append(Notice(READ_AS, message))
     if too_small:

@@ -27,10 +27,12 @@ class Provider(Enum):
 # The names of each provider's types. The first group of each pattern captures the family.
 _NAMES: Final = {
     Provider.AWS: re.compile(r"([a-z][a-z0-9-]*)\.(?:nano|micro|small|medium|large|\d*xlarge|metal(?:-\d+xl)?)"),
-    Provider.GOOGLE: re.compile(r"([a-z]\d[a-z]?)-(?:micro|small|medium|(?:standard|(?:high|mega|ultra)[a-z]+)-\d.*)"),
+    Provider.GOOGLE: re.compile(
+        r"([a-z]\d[a-z]?)-(?:micro|small|medium|(?:standard|custom|(?:high|mega|ultra|hyper|edge)[a-z]+)-\d.*)"
+    ),
     Provider.AZURE: re.compile(r"Standard_([A-Z]+)\d.*"),
 }
-# Users' own types can have such names too: a family without a generation, or a default flavor of OpenStack.
+# A family without a generation, or a default flavor of OpenStack.
 _LIKE_AWS: Final = re.compile(r"(?:[a-z-]+|m1)\..+")
 # Each pattern below has alternatives for the names of several providers.
 _ARM: Final = re.compile(r"(?:a1|[a-z]+\d+g[a-z-]*|p6e-gb\d+)\..+|(?:t2a|c4a|n4a|a4x)-.+|Standard_[BDE]\d+p[a-z]*_v\d+")
@@ -284,10 +286,12 @@ def without_hidden_memory(nominal_bytes: int) -> int:
 
 def is_whole_machine(listed: InstanceType) -> bool:
     """Return whether a type has a provider's name, and a size from which no reservation has been taken yet."""
-    name = type_name(listed)
-    if provider_of(name) is None or _LIKE_AWS.fullmatch(name):
-        return False
-    return listed.capacity is None and not listed.amounts()[CPU] % 1000
+    return provider_of(type_name(listed)) is not None and listed.capacity is None and not listed.amounts()[CPU] % 1000
+
+
+def may_be_own_type(listed: InstanceType) -> bool:
+    """Return whether a type's name has the form of EC2's names, but is common in users' own catalogs too."""
+    return _LIKE_AWS.fullmatch(type_name(listed)) is not None
 
 
 def with_default_reservation(listed: InstanceType) -> InstanceType | None:

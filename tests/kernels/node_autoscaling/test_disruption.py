@@ -55,13 +55,14 @@ def test_reschedulable_pods_are_grouped_by_node(cluster, random):
 
 
 def test_costs_change_only_on_the_nodes_of_events(cluster, random):
-    blockers, pod_cost = random.random(PODS) < 0.1, random.integers(0, 9, PODS) / 4
-    before = np.full(NODES, 77), np.full(NODES, 77.0), random.random(NODES) < 0.5
+    blockers, pod_cost = random.random(PODS) < 0.1, random.integers(-4, 9, PODS) / 4
+    before = np.full(NODES, 77), np.full(NODES, 77.0), np.full(NODES, 77.0), random.random(NODES) < 0.5
     totals = [column.copy() for column in before]
     disruption.update_node_costs(*cluster.events, cluster.pod_node, *cluster.pods, blockers, pod_cost, *totals)
     on_node = cluster.pod_node == np.arange(NODES)[:, None]
     blocks = ((cluster.status > running_pods.STAYS) | blockers) & (cluster.terminating == 0)
-    expected = (on_node & cluster.moves).sum(axis=1), (on_node & cluster.moves) @ pod_cost, on_node @ blocks
+    moving = on_node & cluster.moves
+    expected = moving.sum(axis=1), moving @ np.maximum(pod_cost, 0), on_node @ pod_cost, on_node @ blocks
     for found, new, old in zip(totals, expected, before, strict=True):
         assert found.tolist() == np.where(np.isin(np.arange(NODES), cluster.changed), new, old).tolist()
 

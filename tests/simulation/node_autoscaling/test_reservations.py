@@ -46,6 +46,10 @@ def test_only_a_whole_machine_of_a_provider_gets_its_reservation(name, cpu, expe
     assert size(catalogue_of(f"name,cpu,memory,price_per_hour\n{name},{cpu},8Gi,0.1\n")[name]) == expected
 
 
+def test_name_that_openstack_uses_too_is_a_machine_of_aws_among_others():
+    assert catalogue_of(EC2 + "m1.large,8 GiB,2 vCPUs,$0.175 hourly\n")["m1.large"].amounts()["cpu"] == 1930
+
+
 def test_table_with_pod_limits_is_allocatable():
     assert size(catalogue_of("name,cpu,memory,pods,price_per_hour\nm5.large,2,8Gi,50,0.1\n")["m5.large"]) == (
         2000,
