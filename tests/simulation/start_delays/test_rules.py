@@ -258,3 +258,17 @@ def test_invalid_setting_is_refused_before_the_run(make, message):
 def test_failing_function_is_named(delay):
     with pytest.raises(PluginError, match="ImagePulls: delay failed"):
         simulate(pods("x", image="small"), sim.ImagePulls("1G", delay=delay))
+
+
+@pytest.mark.long
+def test_node_can_fail_with_a_pod_that_was_bound_during_its_partition():
+    web = sim.Deployment("web", {"cpu": 1}, labels={"function": "web"})
+    events = [{"at": 10, "duration": 30, "node": "a", "effect": "partition"}, {"at": 30, "duration": 20, "node": "a"}]
+    simulation = k8slab.Simulation(
+        k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "8Gi"}),
+        web,
+        faults=[sim.ListedFailures(events=events)],
+        updates=[sim.WorkloadUpdate("web", at=20, replicas=2)],
+        start_delays=sim.ColdStarts("4s", "1m"),
+    )
+    assert simulation.run("2m").frames.availability["serving"].iloc[-1] == 2
