@@ -2,28 +2,37 @@
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import no_refcount_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 
 GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 FIRST, SECOND = np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB)
 
 
+@inlined_kernel
+def mixed(seed: np.uint64, key: int) -> np.uint64:
+    """Derive a seed from a seed and a key, with the splitmix64 mixer (Steele, Lea and Flood, OOPSLA 2014)."""
+    state = (seed ^ np.uint64(key)) + GOLDEN
+    state = (state ^ (state >> np.uint64(30))) * FIRST
+    state = (state ^ (state >> np.uint64(27))) * SECOND
+    return state ^ (state >> np.uint64(31))
+
+
+@inlined_kernel
+def as_fraction(seed: np.uint64) -> float:
+    """Turn the result of `mixed` into a number in (0, 1)."""
+    return float((np.float64(seed >> np.uint64(11)) + 0.5) / 2.0**53)
+
+
 @no_refcount_kernel
 def uniform(seed, rows, attempts, drawn):
-    """Draw a number in (0, 1) for each row and attempt, with the splitmix64 mixer (Steele, Lea and Flood, OOPSLA 2014).
+    """Draw a number in (0, 1) for each row and attempt.
 
     seed           : uint64
     rows, attempts : int64[n]
     drawn          : float64[n]  output
     """
     for i in range(rows.shape[0]):
-        state = seed
-        for word in (rows[i], attempts[i]):
-            state = (state ^ np.uint64(word)) + GOLDEN
-            state = (state ^ (state >> np.uint64(30))) * FIRST
-            state = (state ^ (state >> np.uint64(27))) * SECOND
-            state ^= state >> np.uint64(31)
-        drawn[i] = (np.float64(state >> np.uint64(11)) + 0.5) / 2.0**53
+        drawn[i] = as_fraction(mixed(mixed(seed, rows[i]), attempts[i]))
 
 
 @no_refcount_kernel
