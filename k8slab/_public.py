@@ -15,15 +15,15 @@ _RAFT: Final = "k8slab.raft"
 _ENVS: Final = "k8slab.envs"
 # The classes of other public modules that the guides construct. A test compares this list with the guides.
 _CLASSES_OF_GUIDES: Final = (
-    "ClientModel", "ClusterAutoscaler", "ColdStarts", "Crash", "Deployment", "Diurnal", "Drain", "Elasticity",
-    "ElectionSetup", "Energy", "Exponential", "FileTransfers", "FixedTimeout", "Health", "HorizontalAutoscaler",
-    "ImagePulls", "InstanceCatalogue", "InstanceType", "Isolate", "Karpenter", "LeaseMonitor", "ListedFailures", "Load",
-    "LocalNetwork", "LocalitySpeed", "LogNormal", "LostHeartbeats", "Metric", "NetworkModel", "NodeFailures",
-    "NodeGroup", "NodePool", "PhiAccrual", "PodHangs", "PodScheduler", "PodStream", "Poisson", "PrometheusExporter",
-    "PrometheusSource", "RecordedLoad", "RedisConsensus", "ReportedHealth", "Request", "ResponseTime", "Schedulers",
-    "SpotCapacity", "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet", "Store", "ThresholdAutoscaler",
-    "Traffic", "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler", "VirtualClock", "WorkloadUpdate",
-    "ZmqNetwork",
+    "CallGraph", "ClientModel", "ClusterAutoscaler", "ColdStarts", "Crash", "Deployment", "Diurnal", "Drain",
+    "Elasticity", "ElectionSetup", "Energy", "Exponential", "FileTransfers", "FixedTimeout", "Health",
+    "HorizontalAutoscaler", "ImagePulls", "InstanceCatalogue", "InstanceType", "Isolate", "Karpenter", "LeaseMonitor",
+    "ListedFailures", "Load", "LocalNetwork", "LocalitySpeed", "LogNormal", "LostHeartbeats", "Metric", "NetworkModel",
+    "NodeFailures", "NodeGroup", "NodePool", "PhiAccrual", "PodHangs", "PodScheduler", "PodStream", "Poisson",
+    "PrometheusExporter", "PrometheusSource", "RecordedLoad", "RedisConsensus", "ReportedHealth", "Request",
+    "ResponseTime", "Schedulers", "SpotCapacity", "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet",
+    "Store", "ThresholdAutoscaler", "Traffic", "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler",
+    "VirtualClock", "WorkloadUpdate", "ZmqNetwork",
 )  # fmt: skip
 
 

@@ -78,6 +78,13 @@ FEASIBLE: Final = Limit(200_000_000, "pairs of a pod and a node", "Compare pods.
 TRIALS: Final = Limit(100_000_000, "trials")
 RAFT_MEMBERS: Final = Limit(1_000, "members")
 RAFT_TICKS: Final = Limit(100_000_000, "ticks", "Use a shorter run, fewer members or a longer tick.")
+SERVICES: Final = Limit(10_000, "services")
+CALLS: Final = Limit(20_000_000_000, "calls", "Use a shorter run or a lower rate, or the reporter ResponseTime.")
+CALLS_PER_REQUEST: Final = Limit(
+    100_000, "calls per request", "per_request counts the calls for one call of the source, and not their total."
+)
+CALLS_IN_FLIGHT: Final = Limit(10_000_000, "calls in flight", "Lower max_in_flight, the timeouts or the retries.")
+SERVICE_STEPS: Final = Limit(20_000_000, "rows of results", "Use a shorter run or fewer services.")
 WORKERS: Final = Limit(4_096, "workers")
 
 # The most levels of nested mappings and lists in a document.

@@ -31,6 +31,14 @@ WORKED = {
     "analysis/runtime/test_steady_state.py": {
         "test_rule_separates_overload_from_high_load_peaks_and_outages": "backlog_grows",
     },
+    "simulation/call_graph/test_coupling.py": {
+        "test_sequential_calls_add_up_and_parallel_calls_take_the_longest": (
+            "end_to_end_mean end_to_end_p95 end_to_end_p99"
+        ),
+    },
+    "analysis/call_graph/test_results.py": {
+        "test_rejected_request_counts_as_a_timeout": "end_to_end_missed_percent end_to_end_failed_percent",
+    },
     "analysis/measures/test_elasticity.py": {
         "test_metrics_of_a_worked_case": (
             "<name>elasticity_under_accuracy <name>elasticity_over_accuracy <name>elasticity_under_timeshare "

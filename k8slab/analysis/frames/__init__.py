@@ -9,6 +9,7 @@ from typing import Final
 import pandas as pd
 
 from k8slab.analysis.frames.autoscaling import ELASTIC
+from k8slab.analysis.frames.call_graph import REQUESTS
 from k8slab.analysis.frames.column import Column, percent_column, resource_column, stem_of, texts
 from k8slab.analysis.frames.comparisons import COMPARING
 from k8slab.analysis.frames.fgd import REPRODUCING
@@ -21,7 +22,7 @@ from k8slab.errors import UnknownName
 __all__ = ["FRAMES", "Column", "check_frame", "describe", "percent_column", "resource_column", "stem_of", "texts"]
 
 FRAMES: Final[dict[str, tuple[Column, ...]]] = {
-    **PLACING, **COMPARING, **RUNNING, **ELASTIC, **REPRODUCING, **CONSENSUS, **KUEUE,
+    **PLACING, **COMPARING, **RUNNING, **ELASTIC, **REPRODUCING, **CONSENSUS, **KUEUE, **REQUESTS,
 }  # fmt: skip
 
 

@@ -50,6 +50,11 @@ _STATED_ELSEWHERE: Final = (
     *("faults", "health", "start_ready", "load_factor", "gpu_model", "usage", "loads", "startups"),
     "fixed_durations",
 )
+_CALL_GRAPH_METHODS: Final = (
+    "Each call was simulated: it computed on one replica, for an exponential time unless a sigma is given, and then "
+    "made its own calls.",
+    "CPU limits were quotas for periods of 100 ms, and a failed request counted as taking at least the timeout.",
+)
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
 
@@ -110,6 +115,7 @@ def run_clauses(run: RunRecord) -> list[Clause]:
             rows = setting.other_rows(simulation)
             clauses += statements(f"For the {row.kind}, we used {row.text.replace(': ', ' = ')}." for row in rows)
             clauses += object_clauses(setting.objects_in(simulation))
+    clauses += statements([] if simulation.call_graph is None else _CALL_GRAPH_METHODS)
     return [*clauses, *statements(_usage_sentences(simulation)), *_failure_clauses(run)]
 
 

@@ -73,6 +73,24 @@ _WORKLOADS: Final = {
     "WorkloadUpdate": Wording(
         "the update of {workload}", ("its start at {at}",), ("a maximum surge of {max_surge}", _MAX_UNAVAILABLE)
     ),
+    "CallGraph": Wording(
+        "the call graph",
+        (
+            "a table of calls with {calls}",
+            "Poisson arrivals at a rate per second of {rate}",
+            "a mean CPU time per call of {cpu_time}",
+            "a response time goal of {goal}",
+            "a timeout of {timeout}",
+            "the balancer {balancer}",
+        ),
+        (
+            "a maximum of {retries} for retries",
+            "a maximum of {threads} for the calls that a replica computes at once",
+            "log-normal CPU times with a sigma of {sigma}",
+            "a maximum of {max_in_flight} for the calls that a replica holds",
+            "a table of round trips between zones with {round_trips}",
+        ),
+    ),
     "DisruptionBudget": Wording(
         "the PodDisruptionBudget {name}",
         other=("a selector for {workload}", "a minimum of {min_available} available", _MAX_UNAVAILABLE),

@@ -39,6 +39,8 @@ def _unchecked_limits(run: RunRecord, containers: PodContainers, resource: str) 
     column = state.schema.index(resource)
     axis = AXES[resource]
     rows = np.array([row for row, pod in containers.declared.items() if _has_own_limits(pod, axis)], dtype=np.int64)
+    if resource == CPU:
+        rows = rows[~world.usage.follows_calls(rows)]
     if not len(rows):
         return []
     peaks = run.deliveries[resource].pod_peaks()

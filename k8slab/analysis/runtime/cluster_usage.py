@@ -73,7 +73,7 @@ class ClusterUsage:
         world = self._world
         runs = self._run._container_runs
         used = self._demand(resource, runs, self._serving, edges_ns, world.state.node_count)
-        if (series := world.usage.series) and resource in series.resources:
+        if (series := world.usage.series) and resource in series.sampled_resources:
             used += sampled_usage.integrals_by_node(runs, series, resource, edges_ns, world.state.node_count)
         if (delivery := self._delivery(resource)) is not None:
             used = np.where(delivery.nodes[:, None], delivery.by_node(edges_ns), used)
@@ -89,7 +89,7 @@ class ClusterUsage:
             is_delivered = delivery.nodes
         runs, serving = (_on_one_node(_without_nodes(intervals, is_delivered)) for intervals in self._outside_outages)
         used += self._demand(resource, runs, serving, edges_ns, 1)[0]
-        if (series := self._world.usage.series) and resource in series.resources:
+        if (series := self._world.usage.series) and resource in series.sampled_resources:
             whole_runs = _without_nodes(self._run._container_runs, is_delivered)
             used += sampled_usage.integrals_outside(whole_runs, series, resource, edges_ns, outages)
         # Rounding can leave a tiny negative rest.

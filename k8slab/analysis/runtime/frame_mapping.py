@@ -67,6 +67,8 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
         One row per interval in which the store had no leader. Only for runs with a store.
     start_delays : pandas.DataFrame
         One row per image, file or container that a bound pod needed. Only for runs with `start_delays`.
+    end_to_end, service_calls : pandas.DataFrame
+        The users' requests, and the calls of each service, in steps of 15 s. Only for runs with a `call_graph`.
     kueue_queues, kueue_jobs, kueue_events, kueue_usage : pandas.DataFrame
         The waits, admissions, preemptions and quota usage under Kueue. Only for runs with `kueue`.
     """

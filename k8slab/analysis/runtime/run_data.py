@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from k8slab.analysis.call_graph.summary import CallSummary
 from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence
 from k8slab.analysis.explain.reporter import WaitTables
@@ -19,8 +20,9 @@ from k8slab.analysis.runtime.input_summary import InputSummary, RunSettings
 from k8slab.analysis.runtime.reporter import Metrics
 from k8slab.domain.notices import Notice
 
-# Finding the causes of waits takes long, so a run can be saved without them. Their readers expect None.
-OPTIONAL_FIELDS: Final = ("wait_tables", "wait_checks", "wait_evidence")
+# Finding the causes of waits takes long, so a run can be saved without them, and few runs have a call graph. The
+# readers of these fields expect None.
+OPTIONAL_FIELDS: Final = ("wait_tables", "wait_checks", "wait_evidence", "call_summary")
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -53,6 +55,7 @@ class RunData:
     input_clauses: tuple[Clause, ...] | None = None
     usage_sentences: tuple[str, ...] = ()
     usage_settings: tuple[str, ...] = ()
+    call_summary: CallSummary | None = None
 
     # What custom reporters add to the report, the methods paragraph and the text.
     custom_sections: Sequence[Mapping[str, Any]] = ()

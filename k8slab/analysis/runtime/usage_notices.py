@@ -48,15 +48,15 @@ def assumed_usage(run: RunRecord, resource: str, workload: str | None = None, *,
         pods = pods[state.pod_owner[pods] == world.workloads.owner(workload)]
     if is_gpu(resource):
         pods = pods[state.pod_request[pods, row] > 0]
-    # The CPU usage of a workload with a load follows from that load.
-    owners_with_load = list(usage.loads_by_owner) if resource == CPU else []
-    assumed = pods[~np.isin(state.pod_owner[pods], owners_with_load)]
+    assumed = pods
+    if resource == CPU:  # The CPU usage of a workload with a load or with calls follows from these.
+        assumed = pods[~np.isin(state.pod_owner[pods], list(usage.loads_by_owner)) & ~usage.follows_calls(pods)]
     series = usage.series
     is_generated = False
     if series is not None and isinstance(series.source, RecordedSeries):
         assumed = assumed[~series.covers(assumed, row)]
     else:
-        is_generated = usage.has_samples(row)
+        is_generated = series is not None and row in series.resources
     if not len(assumed):
         return ""
     share = "" if len(assumed) == len(pods) else f"{len(assumed):,} of "

@@ -46,6 +46,8 @@ _SHEET_TITLES: Final = {
     "failure": ("fail", "fault", "outage"),
     "capacity": ("spot", "capacity", "availability"),
     "flow": ("traffic", "flow"),
+    "call": ("call", "graph", "dependenc"),
+    "round trip": ("round", "rtt", "zone"),
 }
 
 

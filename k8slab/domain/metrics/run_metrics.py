@@ -612,6 +612,35 @@ _START_DELAYS: Final = (
 )
 START_DELAY_METRICS: Final = tuple(metric.name for metric in _START_DELAYS)
 
+_END_TO_END: Final = (
+    *_statistics(
+        Metric(
+            "end_to_end",
+            "end-to-end response time",
+            "ms",
+            "The time from a user's request to its answer. A failed request counts as taking at least the timeout",
+        ),
+        ("mean", "p95", "p99"),
+    ),
+    Metric(
+        "end_to_end_missed_percent",
+        "requests that miss the goal",
+        "percent",
+        "The share of users' requests that failed or took longer than the goal, or were overdue at the end of the run",
+        noun="share of requests that miss the goal",
+        guardrail=delay_guardrail(LATE_REQUESTS, f"misses the goal for {POINTS} more of the requests"),
+    ),
+    Metric(
+        "end_to_end_failed_percent",
+        "failed requests",
+        "percent",
+        "The share of users' requests that timed out or were rejected, after all retries",
+        noun="share of failed requests",
+        guardrail=Guardrail("failed requests", f"fails {POINTS} more of the requests"),
+    ),
+)
+END_TO_END_METRICS: Final = tuple(metric.name for metric in _END_TO_END)
+
 _MEASURES: Final = (
     *_statistics(
         Metric("<name>response_time", "<name>response time", "ms", "The response time of a request"),
@@ -770,6 +799,7 @@ METRIC_GROUPS: Final = (
     MetricGroup("Store", "Runs with a `Store` have these metrics.", _STORE),
     MetricGroup("Schedulers", "Runs with `schedulers` have these metrics.", _SCHEDULERS),
     MetricGroup("Start delays", "Runs with `start_delays` have these metrics.", _START_DELAYS),
+    MetricGroup("Users' requests", "Runs with a `call_graph` have these metrics.", _END_TO_END),
     MetricGroup(
         "Response time, energy and traffic",
         "The reporters `ResponseTime`, `Energy` and `Traffic` add these metrics.",

@@ -7,6 +7,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab._collector import infrequent_gc
+from k8slab.analysis.call_graph.reporter import CallGraphReporter
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.reports.page import embed_plot, folded, report_page, section, versions_text
 from k8slab.analysis.runtime.headline import bad_outcomes
@@ -34,7 +35,9 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
     manifest = run.manifest()
     metrics = section("Metrics", _note(against), table=_metric_table(run, against))
     pods = section("Pods", figures=[embed_plot(partial(timeline, run), _LEAD_HEIGHT, TIMELINE)])
-    harms = render_sections([*workload_sections(run), *RecoveryReporter().sections(run)])
+    harms = render_sections(
+        [*CallGraphReporter().sections(run), *workload_sections(run), *RecoveryReporter().sections(run)]
+    )
     sections = [*harms, *_waits(run), *remedies, *map(dict, run.custom_sections)]
     details = _sections(run)
     # The metrics are the answer if the run is compared with another.
@@ -100,8 +103,8 @@ def _facts(run: RunRecord) -> list[tuple[str, str]]:
 
 
 def _sections(run: RunRecord) -> list[dict[str, Any]]:
-    """Return the built-in sections, apart from the recoveries, which the report does not fold."""
-    reporters = [reporter for reporter in built_in_reporters() if not isinstance(reporter, RecoveryReporter)]
+    """Return the built-in sections, apart from the requests and the recoveries, which the report does not fold."""
+    reporters = [item for item in built_in_reporters() if not isinstance(item, CallGraphReporter | RecoveryReporter)]
     return render_sections([part for reporter in reporters for part in reporter.sections(run)])
 
 

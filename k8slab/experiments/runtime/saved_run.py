@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.call_graph.summary import CallSummary
 from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence
 from k8slab.analysis.explain.reporter import WaitTables
@@ -133,6 +134,7 @@ _DECODERS: Final[dict[str, Callable[[Any], Any]]] = {
     "input_clauses": lambda saved: tuple(Clause(**clause) for clause in saved),
     "usage_sentences": tuple,
     "usage_settings": tuple,
+    "call_summary": lambda saved: CallSummary(**saved),
     "assumptions": tuple,
     "reporter_sentences": tuple,
 }

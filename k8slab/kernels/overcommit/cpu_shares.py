@@ -18,6 +18,8 @@ _MAX_SHARES: Final = 262144.0
 _SHARES_PER_CORE: Final = 1024.0
 # The request that marks a BestEffort pod. A Burstable pod without a CPU request has the request 0.
 BEST_EFFORT: Final = -1.0
+# A request with the highest weight, with which a pod gets its demand before the others.
+FIRST_SERVED: Final = _MAX_SHARES
 
 # The kinds of events. The first three set an input of a container.
 DEMAND: Final = 0

@@ -310,6 +310,11 @@ class Containers:
         return np.where((self.pod[found] == pod_rows) & (at_ns < self.end_ns[found]), found, -1)
 
     @cached_property
+    def follows_calls(self) -> Mask:
+        """bool[C]: whether each container belongs to a service of a call graph."""
+        return self._world.usage.follows_calls(self.pod)
+
+    @cached_property
     def _has_load(self) -> Mask:
         """bool[C]: whether each container shares the load of a workload."""
         return np.isin(self._world.state.pod_owner[self.pod], list(self._world.usage.loads_by_owner))

@@ -39,6 +39,8 @@ def check_held_metrics(world: World, inputs: RunInputs) -> None:
 def load_changes(world: World, workload: str) -> bool:
     """Return whether the CPU demand of a workload changes during the run, as a load or as its pods' samples."""
     owner = world.workloads.owner(workload)
+    if world.requests is not None and owner in world.requests.owners:
+        return True
     load = world.usage.loads_by_owner.get(owner)
     if isinstance(load, RecordedLoad):
         return bool((load.cpu_milli[load.times_ns < world.until_ns] != load.cpu_milli[0]).any())

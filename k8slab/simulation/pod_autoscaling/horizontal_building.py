@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from k8slab.application.custom_controllers.context import response_time_reader
 from k8slab.domain.pod_autoscaling.horizontal.values import (
     HpaConfig,
     MetricSpec,
@@ -17,7 +16,7 @@ from k8slab.simulation.pod_autoscaling.metrics import (
     metrics_of,
     missing_request_finder,
 )
-from k8slab.simulation.pod_autoscaling.response_metric import ResponseSource, is_response_time
+from k8slab.simulation.pod_autoscaling.response_metric import ResponseSource, request_source
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported_templates import imported_workloads
@@ -123,9 +122,7 @@ def _source_key(autoscaler: str, metric: Metric, metrics: Sequence[Metric]) -> s
 
 def _reader(metric: Metric, workload: str, world: World) -> MetricSource:
     """Return the source of a custom metric. Raises InputError if it names response times that are not modeled."""
-    if is_response_time(metric.source):
-        return ResponseSource(str(metric.source), response_time_reader(world.response_times, workload))
-    return metric.reader()
+    return request_source(metric.source, workload, world.response_times) or metric.reader()
 
 
 def _without_window_edge(config: HpaConfig) -> HpaConfig:

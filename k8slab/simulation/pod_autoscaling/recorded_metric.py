@@ -2,7 +2,7 @@
 
 import hashlib
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import numpy as np
 
@@ -14,6 +14,9 @@ from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.workloads.load_readers import first_date_s, samples_of_series
 from k8slab.simulation.workloads.load_times import median_step, shifted_samples
 from k8slab.simulation.workloads.recorded_load import warn_of_early_end
+
+# Fewer samples are taken to be steps that the user has chosen, of which the last is meant to hold.
+LEAST_RECORDED: Final = 10
 
 
 class HeldValue(float):

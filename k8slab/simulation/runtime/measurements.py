@@ -57,7 +57,7 @@ class RunMeasurements:
         starts_ns = self.state.pod_runs_ns[pod_rows]
         until_ns = int(starts_ns[starts_ns >= at_ns].min(initial=NEVER))
         if (series := self._demand.series) is not None:
-            for resource in series.resources:
+            for resource in series.sampled_resources:
                 until_ns = int(self._demand.next_change_ns(pod_rows, resource, at_ns).min(initial=until_ns))
         return until_ns
 
@@ -66,7 +66,7 @@ class RunMeasurements:
         rows = np.concatenate([ending, starting])
         offsets = self.pod_offsets(rows)
         if (series := self._demand.series) is not None:
-            for resource in series.resources:
+            for resource in series.sampled_resources:
                 covered = series.covers(rows, resource)
                 used = np.rint(series.current(rows[covered], resource, at_ns).amount)
                 offsets[covered, resource] = used - self.state.pod_request[rows[covered], resource]

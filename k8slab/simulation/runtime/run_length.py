@@ -10,7 +10,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.cluster.columns import NEVER
 from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.errors import InputError
-from k8slab.simulation.pod_autoscaling.recorded_metric import RecordedMetric
+from k8slab.simulation.pod_autoscaling.recorded_metric import LEAST_RECORDED, RecordedMetric
 from k8slab.simulation.runtime.timed_inputs import timed_inputs
 from k8slab.simulation.workloads.arrivals import Replay
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
@@ -23,8 +23,6 @@ class DefaultLength(str):
 
 
 ONE_DAY: Final = DefaultLength("1d")
-# Fewer samples are taken to be steps that the user has chosen, of which the last is meant to hold.
-_LEAST_RECORDED: Final = 10
 _UNITS: Final = (("h", HOUR_NS), ("m", 60 * SECOND_NS), ("s", SECOND_NS))
 
 
@@ -41,7 +39,7 @@ def check_default_length(inputs: RunInputs, until: object) -> None:
             f'until="{hours}h" (--until {hours}h) to cover it, or with until="{until}" to simulate only its beginning'
         )
     for name, item in timed_inputs(inputs):
-        if not isinstance(item, RecordedLoad | RecordedMetric) or len(item.times_ns) < _LEAST_RECORDED:
+        if not isinstance(item, RecordedLoad | RecordedMetric) or len(item.times_ns) < LEAST_RECORDED:
             continue
         if 0 < item.duration_ns < duration_ns(until):
             unit, unit_ns = next((entry for entry in _UNITS if item.duration_ns % entry[1] == 0), _UNITS[-1])

@@ -38,6 +38,7 @@ def visited_settings(inputs: RunInputs, visit: Visitor) -> dict[str, Any]:
         "reporters": tuple(visit(f"the table of {type(item).__name__}", item) for item in inputs.reporters),
         "spot_prices": visit("the table of spot prices", inputs.spot_prices),
         "faults": tuple(visit(f"the fault {getattr(item, 'name', '')!r}", item) for item in inputs.faults),
+        "call_graph": inputs.call_graph and _visited_rates(inputs.call_graph, visit),
     }
 
 
@@ -63,6 +64,14 @@ def _visited_autoscaler(autoscaler: Any, visit: Visitor) -> Any:
     metrics = tuple(_visited_field(item, "source", f"the metric {item.name!r}", visit) for item in originals)
     is_same = all(new is old for new, old in zip(metrics, originals, strict=True))
     return autoscaler if is_same else with_attributes(autoscaler, metrics=metrics)
+
+
+def _visited_rates(graph: Any, visit: Visitor) -> Any:
+    if not isinstance(graph.rate, dict):
+        return _visited_field(graph, "rate", "the rate of requests", visit)
+    rates = {kind: visit(f"the rate of {kind!r}", rate) for kind, rate in graph.rate.items()}
+    is_same = all(rate is graph.rate[kind] for kind, rate in rates.items())
+    return graph if is_same else with_attributes(graph, rate=rates)
 
 
 def _visited_field(owner: Any, field: str, name: str, visit: Visitor) -> Any:

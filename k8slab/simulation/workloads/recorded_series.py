@@ -208,6 +208,12 @@ class RecordedSeries:
                 self.multiplied.append(part.name)
         world.usage.set_loads(loads)
 
+    def has_cpu(self, owner: int, part: Deployment | StatefulSet) -> bool:
+        """Return whether the CPU of a workload or of any of its pods was measured."""
+        if CPU not in self.tracks:
+            return False
+        return self._total_cores(owner, part) is not None
+
     def _total_cores(self, owner: int, part: Deployment | StatefulSet) -> Samples | None:
         """Return the CPU that all pods of a workload use, or None if that was not measured."""
         track = self.tracks[CPU]

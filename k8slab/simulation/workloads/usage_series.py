@@ -6,7 +6,7 @@ first = [0, 2, 2, 3] describes series with two samples, no samples and one sampl
 index into the state's schema.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple, Protocol
 
@@ -142,6 +142,11 @@ class PodSeries:
         self._shift_ns.extend(count - known_count, assignment.shift_ns)
         for row, column in self._weights.items():
             column.extend(count - known_count, assignment.weights.get(row, 1.0))
+
+    @property
+    def sampled_resources(self) -> Collection[int]:
+        """The resources of which any pod can have samples."""
+        return self.resources
 
     @property
     def of_pods(self) -> Ints:
