@@ -67,6 +67,8 @@ def _simulate(policy: Policy | None) -> None:
     parts: list[Any] = [pods, sim.Deployment("web", {"cpu": "10m"}, replicas=300)]
     for chosen in [policy] if policy else [score, k8slab.policy("kube-default").with_score(score)]:
         k8slab.Simulation(k8slab.Cluster.synthetic(20), parts, policy=chosen).run("10m")
+    graph = sim.CallGraph(cpu_time={"web": "1ms"}, rate=10, goal="1s")
+    k8slab.Simulation(k8slab.Cluster.synthetic(1), sim.Deployment("web", {"cpu": 1}), call_graph=graph).run("1m")
 
 
 def _most_free(nodes: Any, score: Floats) -> None:

@@ -14,6 +14,8 @@ class MisroutingReporter(Reporter):
     def metrics(self, run: RunRecord) -> Metrics:
         if not any(isinstance(part, Deployment | StatefulSet) for part in run.simulation.parts):
             return {}
+        if run.world.requests is not None:  # Its calls are not spread as assumed here, and it counts their failures.
+            return {}
         return {"misrouted_traffic_percent": (misrouted_percent(run), "percent")}
 
 

@@ -255,7 +255,7 @@ _WORKLOADS: Final = (
         "misrouted_traffic_percent",
         "misrouted traffic",
         "percent",
-        "The share of traffic that went to ready pods that did not serve",
+        "The share of traffic that went to ready pods that did not serve. Not with a `call_graph`.",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
     Metric(
@@ -403,7 +403,7 @@ _USAGE: Final = (
         "cpu_throttled_percent",
         "CPU demand throttled",
         "percent",
-        "The share of the CPU demand that pods did not get",
+        "The share of the CPU demand that pods did not get. Not with a `call_graph`.",
         noun="share of CPU demand throttled",
         guardrail=Guardrail("throttled load", f"throttles {POINTS} more of the CPU demand"),
     ),
@@ -412,7 +412,7 @@ _USAGE: Final = (
         "overloaded nodes",
         "percent",
         "The share of occupied node time in which the demand for CPU or memory, capped by limits, was above the "
-        "physical size. It needs an overcommit ratio, even 1.",
+        "physical size. It needs an overcommit ratio, even 1, and a run without a `call_graph`.",
         noun="share of overloaded nodes",
         guardrail=Guardrail(
             "overloaded nodes",

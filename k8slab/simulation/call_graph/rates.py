@@ -32,7 +32,7 @@ def checked_rate(rate: Any, where: str) -> Rate:
             rate = RecordedLoad(rate, cpu_per_unit="1", gaps="hold" if is_steps else None)
         elif isinstance(rate, str | os.PathLike | pd.DataFrame) or hasattr(rate, "read"):
             rate = RecordedLoad.from_file(rate, cpu_per_unit="1")
-        if isinstance(rate, RecordedLoad):
+        if isinstance(rate, RecordedLoad) and type(rate).at is RecordedLoad.at:
             return RecordedMetric.of(*rate._requests_per_s(), rate.__k8slab_dates__)
     raise InputError(
         f"{where} is {describe_type(rate)}; expected requests per second, as a number, a pandas Series or a file"

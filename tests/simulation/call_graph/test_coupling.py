@@ -92,7 +92,7 @@ def test_resize_counts_from_its_own_time():
     enlarge = At(37, lambda _, actions: actions.resize("web", limits={"cpu": 2}))
     run = simulate(graph(rate=2000, max_in_flight=100), [web], controllers=[enlarge], until="1m")
     assert used_milli(run, "web", "15s") == pytest.approx([500, 500, (7 * 500 + 8 * 2000) / 15, 2000], rel=0.01)
-    assert "cpu_throttled_percent" not in run.metrics
+    assert run.metrics.keys().isdisjoint(["cpu_throttled_percent", "misrouted_traffic_percent"])
 
 
 @pytest.mark.parametrize(("neighbor_cores", "service_milli"), [(0.5, 1500), (5, 500)])
