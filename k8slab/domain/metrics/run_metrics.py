@@ -228,7 +228,7 @@ _WORKLOADS: Final = (
         "overload_percent",
         "CPU demand above requests",
         "percent",
-        "The share of the loads' CPU demand that exceeded the requests of the serving pods. Only with a load.",
+        "The share of the loads' CPU demand that exceeded the request of the pod that got it. Only with a load.",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
     Metric(
@@ -710,7 +710,7 @@ _GUARDRAILS: Final = (
         "unserved_load_percent",
         "unserved load",
         "percent",
-        "Load that reached no serving pod, exceeded the CPU requests, or timed out in `ResponseTime`. With "
+        "Load that reached no serving pod, exceeded its pod's CPU request, or timed out in `ResponseTime`. With "
         "overcommitted CPU, also throttled load.",
         guardrail=UNSERVED_LOAD,
     ),

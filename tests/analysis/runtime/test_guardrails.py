@@ -114,6 +114,44 @@ def test_load_is_unserved_once(changes, settings, expected):
     assert run.metrics["unserved_load_percent"][0] == pytest.approx(expected, abs=0.01)
 
 
+class ResizeOne:
+    """Gives the first replica of web each of some sizes for 250 s, from the time 250 s on."""
+
+    period = 250
+
+    def __init__(self, *cores):
+        self.cores = list(cores)
+
+    def reconcile(self, cluster, actions):
+        if self.cores:
+            actions.resize(cluster.pods(workload="web")[0].name, requests={"cpu": self.cores.pop(0)})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("load", "sizes", "unserved_cores"),
+    [
+        # Each of two replicas of one core is asked for 1.5 cores. A larger one does not relieve the other.
+        (3, [3], [1, 0.5, 0.5, 0.5]),
+        (3, [3, 0.5, 1.25], [1, 0.5, 1.5, 0.75]),
+        (2, [3], [0, 0, 0, 0]),
+    ],
+)
+def test_load_is_unserved_by_each_replica_of_its_own_size(load, sizes, unserved_cores):
+    web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=load))
+    run = simulate(web, start_ready=True, controllers=[ResizeOne(*sizes)])
+    for name in "unserved_load_percent", "overload_percent":
+        assert run.metrics[name][0] == pytest.approx(100 * sum(unserved_cores) / 4 / load)
+
+
+@pytest.mark.long
+def test_timeouts_of_the_warmup_are_not_unserved_load():
+    web = sim.Deployment("web", {"cpu": 4}, replicas=1, load=pd.Series([4, 0.1], index=[0, 500]))
+    reporters = [k8slab.analysis.ResponseTime("web", cpu_time="10ms", goal="1s", threads=1, step=400)]
+    assert simulate(web, reporters=reporters).metrics["unserved_load_percent"][0] > 0
+    assert simulate(web, reporters=reporters, warmup=600).metrics["unserved_load_percent"][0] == 0
+
+
 @pytest.mark.long
 def test_timeouts_are_unserved_load_but_do_not_count_twice():
     # One thread serves 1 of the 2 cores that reach a replica. The backlog times out after 30 s.
