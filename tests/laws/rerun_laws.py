@@ -178,5 +178,7 @@ def queues(x):
     yield "jobs", frames_differ(other.frames.jobs, x.frames.jobs, tolerance)
     # These count the work of the scheduler, and not its results.
     effort = {"attempts", "events_told", "commits", "commit_latency_p50", "commit_latency_p99"}
-    for name in sorted(x.metric.keys() & other.metrics.keys() - effort):
+    # Without a queue policy, the backlog is that of all pods, which includes the replicas of services.
+    of_other_items = {"backlog_grows"} if other.waiting_kind != x.run.waiting_kind else set()
+    for name in sorted(x.metric.keys() & other.metrics.keys() - effort - of_other_items):
         yield name, differ(other.metrics[name][0], x.metric[name], tolerance)

@@ -28,10 +28,11 @@ def test_frames_and_metrics_of_a_study_agree(seed):
 
 
 # The last seeds have evictions in rare moments: just before a success, just after a binding, for memory,
-# and after the end of the run. The very last starts within an outage.
+# and after the end of the run. Of the last three, one starts within an outage, one has no job after its warm-up,
+# and one loses all its nodes.
 @pytest.mark.long
 @pytest.mark.ci_cases(1)
-@pytest.mark.parametrize("seed", [*seeds(25, 100), 7241, 7309, 7333, 7472, 31164, 41028])
+@pytest.mark.parametrize("seed", [*seeds(25, 100), 7241, 7309, 7333, 7472, 31164, 41028, 52038, 52058])
 def test_study_obeys_the_laws(seed):
     if violations := report(seed):
         pytest.fail(violations, pytrace=False)

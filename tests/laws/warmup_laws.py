@@ -161,6 +161,8 @@ def unplaced_pods(x, name):
 def of_jobs(x, name):
     jobs = x.run.frames.jobs
     jobs = jobs[jobs.submit_s >= x.start_s]
+    if jobs.empty:  # A run of services needs no job after its warm-up, but `job_metrics` does.
+        return x.differs(name, 0 if x.run.metrics[name][1] == "count" else np.nan)
     column = name.rpartition("_")[0]
     if column in ("wait", "jct") and (jobs.status == "completed").all():
         return x.differs(name, statistic(jobs[f"{column}_s"], name))
