@@ -21,6 +21,7 @@ from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, find_
 from k8slab.datasets.tables.column_units import (
     PERCENT,
     heading_unit,
+    heading_words,
     resource_units,
     split_legend,
     stated_time_unit,
@@ -28,10 +29,18 @@ from k8slab.datasets.tables.column_units import (
     states_rate,
     unit_size,
 )
+from k8slab.datasets.tables.day_columns import neighbors, refuse_unread_days, require_joined_days
 from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.load_headings import may_name_workload
 from k8slab.datasets.tables.request_log import looks_like_log, may_be_log, sums_by_step
-from k8slab.datasets.tables.series_file import is_time_heading, read_series_frame
-from k8slab.datasets.tables.series_labels import is_identifier, refuse_several_series, separating
+from k8slab.datasets.tables.series_file import as_one_column, is_time_heading, read_series_frame
+from k8slab.datasets.tables.series_labels import (
+    describes_values,
+    is_identifier,
+    refuse_several_series,
+    separating,
+    separating_within,
+)
 from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS, day_heading, read_sample_times, same_time_unit
 from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.domain.arrays import Ints
@@ -44,8 +53,16 @@ type Parser = Callable[[str, NumberFormat], float]
 
 # The key in `Series.attrs` that says whether the caller or the cells have stated the unit of a rate.
 STATES_UNIT: Final = "k8slab.unit"
+# The key for the texts, other than its name, that say what a series measures, most telling first.
+MEASURES: Final = "k8slab.measures"
+# The measure of rows that the caller has asked to count as 1 each.
+COUNTED: Final = "k8slab.counted"
+# The key that says whether the name of a series is taken as that of a workload, and so states no unit.
+NAMES_WORKLOAD: Final = "k8slab.workload"
 _NAME_HEADINGS: Final = ("series", "metric")
 _LABEL_HEADINGS: Final = (*_NAME_HEADINGS, "pod", "workload", "namespace", "container")
+# The name of the series that counts the rows of a log.
+_ROWS: Final = "rows"
 _NO_SAMPLE: Final = r"(?i)undefined|no data|[+-]?inf(?:inity)?"
 # A value as Grafana formats it: a number, a scale and a unit, such as "1.25K req/s".
 _FORMATTED: Final = re.compile(
@@ -85,6 +102,8 @@ def read_series(
     columns = {str(cells.name): cells}
     (series,) = table.combined(table.series(columns), columns).values()
     series.attrs[STATES_UNIT] = table.states_unit(cells)
+    series.attrs[MEASURES] = table.measures(cells.index)
+    series.attrs[NAMES_WORKLOAD] = table.names_workloads(by_workload=False) and may_name_workload(str(series.name))
     emit_warnings(table.notices)
     return series
 
@@ -128,11 +147,12 @@ def read_labeled_samples(
     (series,) = table.series({headings["value"]: cells}, parse, expected).values()
     names = [headings[label] for label in labels if label in headings]
     groups = table.values.groupby(names, sort=False, dropna=False, observed=True).ngroup().to_numpy()
-    rows = groups == np.bincount(groups).argmax()
+    seconds = series.index.to_numpy()
+    others = table.labels.drop(columns=[*names, headings["value"]], errors="ignore")
     # Series with common times are told apart later, from copies of one series.
-    others = table.labels.loc[rows].drop(columns=[*names, headings["value"]], errors="ignore")
-    others = others if series.index[rows].is_unique else others.filter(regex="(?i)^metric")
-    refuse_several_series(table.name, separating(others, series.index.to_numpy()[rows]), table.advice, {})
+    if pd.MultiIndex.from_arrays([groups, seconds]).has_duplicates:
+        others = others.filter(regex="(?i)^metric")
+    refuse_several_series(table.name, separating_within(others, groups, seconds, series.to_numpy()), table.advice, {})
     emit_warnings(table.notices)
     texts = table.values.drop(columns=headings["value"]).fillna("").astype(str)
     texts = texts.rename(columns={headings[label]: label for label in labels if label in headings})
@@ -177,7 +197,8 @@ class SeriesTable:
         label_fields: Collection[str] = ("series",),
     ) -> None:
         """Read a table with the fields time, value and `label_fields`. See `RecordedLoad.from_file`."""
-        for given, known in ((mapping.columns, ("time", "value", *label_fields)), (mapping.units, ("time", "value"))):
+        column_fields = ("time", "date", "value", *label_fields)
+        for given, known in ((mapping.columns, column_fields), (mapping.units, ("time", "value"))):
             if unknown := [field for field in given if field not in known]:
                 raise UnknownName("field", unknown[0], known, likely="value" if unknown[0] == resource else None)
         if sum((time_unit is not None, "time" in mapping.units, step is not None and repeats != "sum")) > 1:
@@ -186,6 +207,8 @@ class SeriesTable:
         if time_unit and time_unit not in INSTANT_UNITS:
             raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
         frame, header, notices, name = read_series_frame(content, name, mapping)
+        if mapping.width == 1 and "value" in mapping.columns and header and not header.line:
+            frame = as_one_column(frame)
         self.name = name
         self.notices = notices
         self.separator = header.separator if header else ""
@@ -213,12 +236,21 @@ class SeriesTable:
         self.days = frame.iloc[:, timed[1]] if timed[1:] else None
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
-        fields = {field: frame.iloc[:, position] for field, position in mapped.items() if field != "time"}
-        if repeats == "sum" and _counts_rows(others, mapping):
-            unused = [] if "value" in mapping.columns else [str(one) for one in others if one not in label_fields]
+        free = frame.iloc[:, [at for at in range(frame.shape[1]) if at not in taken and not mapping.skips(at)]]
+        fields = {field: frame.iloc[:, at] for field, at in mapped.items() if field not in ("time", "date")}
+        if "value" in fields:
+            samples = len(frame) // max(fields["series"].nunique(), 1) if "series" in fields else len(frame)
+            _refuse_unlisted_samples(free, samples, name, mapping, is_headerless=bool(header and not header.line))
+        self._neighbors = [frame.iloc[:, at] for at in neighbors(timed[:1], frame.shape[1]) if at not in taken]
+        self._cell_units: set[str] = set()
+        self._descriptions = frame.iloc[:, [describes_values(str(heading)) for heading in frame.columns]]
+        if repeats == "sum" and _counts_rows(free, mapping):
+            unused = [] if "value" in mapping.columns else [str(one) for one in free if one not in label_fields]
             self.notices += unused_columns(f"{name}:", unused, "They hold no numbers, so the rows were counted.")
-            fields["value"] = pd.Series(1, frame.index, name="rows")
-        self.values = self._value_columns(others, fields, label_fields) if fields else others
+            fields["value"] = pd.Series(1, frame.index, name=_ROWS)
+        self.values = self._value_columns(free, fields, label_fields) if fields else free
+        self._value_heading = str(fields["value"].name) if "value" in fields else ""
+        self._series_heading = str(fields.get("series", self.values.iloc[:, 0]).name) if _is_long(self.values) else ""
         if not len(self.values.columns):
             raise InputError(f"{name}: it has no series. Add a column of values. {self.advice.found}{self.log_advice}")
         self.labels = others.drop(columns=self.values.columns, errors="ignore") if _is_long(self.values) else others
@@ -229,10 +261,39 @@ class SeriesTable:
         if not (unit or has_cpu_per_unit) and "value" in fields:
             heading = str(fields["value"].name)
             if self.values.shape[1] > 1 or heading_unit(heading, resource_units(resource)) == PERCENT:
-                unit = stated_unit(name, heading, resource_units(resource), self.advice.unit_call("value"))
+                unit = self._unit_in(heading)
         self.scale = float(unit_size(resource, unit)) if unit else None
         if step is not None:
             self._time_by(step)
+
+    def _unit_in(self, heading: str) -> str:
+        """Return the unit in the heading of the values, or "". A load in another unit needs cpu_per_unit instead."""
+        known = resource_units(self.resource)
+        if self.is_load and not heading_unit(heading, known):
+            return "m" if cores_per_unit(heading) == 1e-3 else ""
+        return stated_unit(self.name, heading, known, self.advice.unit_call("value"))
+
+    def measures(self, lines: pd.Index | None = None) -> tuple[str, ...]:
+        """Return the texts that say what the values in some lines measure, apart from the names of their series.
+
+        The units in the cells come first, and are known once `series` has read them.
+        """
+        found = sorted(self._cell_units, key=lambda unit: (unit == "cores", unit))
+        if self.scale is not None and "per" not in heading_words(self._value_heading):
+            found.append("cores")
+        if self.mapping.columns.get("value") == "":
+            return (COUNTED,)
+        found.append(self._value_heading)
+        rows = self._descriptions if lines is None else self._descriptions.loc[lines]
+        for heading, cells in rows.items():
+            texts = cells.dropna().astype(str).unique()
+            if heading not in (self._series_heading, self._value_heading) and len(texts) == 1:
+                found.append(texts[0])
+        return tuple(found)
+
+    def names_workloads(self, *, by_workload: bool) -> bool:
+        """Return whether the names of the series may be those of workloads, and not of what was measured."""
+        return not describes_values(self._series_heading) if self._series_heading else by_workload
 
     def _value_columns(
         self, others: pd.DataFrame, fields: Mapping[str, pd.Series], label_fields: Collection[str]
@@ -274,13 +335,17 @@ class SeriesTable:
         """Return what a bare 1 stands for, if the caller or the name of a series of usage states it."""
         return self.scale or (None if self.is_load else split_legend(series, self.resource)[1])
 
+    def _series_names(self) -> pd.Series:
+        """Return the series of each row of a long table. Raises InputError for an empty cell."""
+        names = self.values.iloc[:, 0]
+        cells = self._cells(names, NumberFormat(), "series" if self.is_load else "pod")
+        cells.reject(names.isna().to_numpy(), "the name of a series")
+        return names
+
     def columns(self) -> dict[str, pd.Series]:
         """Return the cells of each series, by name."""
         if _is_long(self.values):
-            names = self.values.iloc[:, 0]
-            self._cells(names, NumberFormat(), "series" if self.is_load else "pod").reject(
-                names.isna().to_numpy(), "the name of a series"
-            )
+            names = self._series_names()
             return {str(name): cells for name, cells in self.values.iloc[:, 1].groupby(names, sort=False)}
         if self.values.columns.has_duplicates:
             column = self.values.columns[self.values.columns.duplicated()][0]
@@ -392,7 +457,8 @@ class SeriesTable:
             return
         value = str(self.mapping.columns.get("value", "value" if _is_long(self.values) else cells.name))
         each = self.advice.call({"series" if self.is_load else "pod": str(labels.columns[0]), "value": value})
-        others = {"read each with RecordedLoad.by_workload" if self.is_load else "read each as a pod": each}
+        purpose = "read each with RecordedLoad.by_workload" if self.is_load else "read each as a pod"
+        others = {purpose: each} if labels.iloc[:, 0].notna().all() else {}
         if self.is_load and can_sum:
             others["add them up"] = "repeats='sum'"
         if self.is_load and not has_conflict:
@@ -405,13 +471,16 @@ class SeriesTable:
         if self.labels.empty or not has_value.any():
             return self.labels.iloc[:0]
         labels = self.labels.loc[cells.index[has_value], self.labels.columns != cells.name]
-        return separating(labels, series.index.to_numpy()[has_value], has_step=self.times.name is None)
+        seconds = series.index.to_numpy()[has_value]
+        # The values in a log are the sizes of requests, which differ by kind within one series.
+        values = None if self.repeats == "sum" else series.to_numpy()[has_value]
+        return separating(labels, seconds, values, has_step=self.times.name is None)
 
     def select(self, column: str | None) -> pd.Series:
         """Return the cells of one series. `column` names it, unless it is the only column with numbers."""
         frame = self.values
         is_long = _is_long(frame)
-        names = list(frame.iloc[:, 0].astype(str).unique() if is_long else frame.columns)
+        names = list(self._series_names().astype(str).unique() if is_long else frame.columns)
         if column is None:
             numeric = names if is_long else [str(name) for name, cells in frame.items() if _has_numbers(cells)]
             choices = numeric or names
@@ -458,15 +527,19 @@ class SeriesTable:
         if names := [heading for heading in self.values.columns if squash(heading) in _LABEL_HEADINGS]:
             rows = self.values.loc[times.values.index]
             series = rows.groupby(names, sort=False, dropna=False, observed=True).ngroup().to_numpy()
+        beside = (self._cells(cells.loc[times.values.index], numbers) for cells in self._neighbors)
+        refuse_unread_days(times, series, beside, self.advice)
         is_stated = bool(self.time_unit)
         instants = read_sample_times(times, unit, series, is_stated=is_stated, has_start=self.mapping.has_start)
+        if self.mapping.days is not None:
+            require_joined_days(times, instants, self.advice)
         self.notices.extend(instants.notices)
         return pd.Series(instants.seconds[0], index=times.values.index)
 
     def _values(self, cells: pd.Series, numbers: NumberFormat, parse: Parser | None, expected: str) -> Numbers:
         given = self._cells(cells.mask(cells.astype(str).str.fullmatch(_NO_SAMPLE)), numbers)
         scale = self.scale_of(given.heading) or 1.0
-        convert = partial(_load, heading_cores=self.scale or cores_per_unit(given.heading))
+        convert = partial(_load, heading_cores=self.scale or cores_per_unit(given.heading), units=self._cell_units)
         read = (lambda text: parse(text, numbers) / scale) if parse else partial(convert, numbers=numbers)
         return given.non_negative(read, expected) * scale
 
@@ -496,8 +569,11 @@ def _time_columns(
     headings = list(frame.columns)
     mapped = mapping.positions(headings, name)
     timed = [at for at, heading in enumerate(headings) if is_time_heading(heading) and at not in mapped.values()]
+    timed = [at for at in timed if not mapping.skips(at)]
     if "time" in mapping.columns:
         timed = [mapped["time"]] if "time" in mapped else []
+    if "date" in mapped and len(timed) < 2:
+        return [*timed, mapped["date"]] if mapping.days is not None or timed else [mapped["date"]]
     for at in timed:
         days = day_heading(Cells(frame.iloc[:, at], headings[at], str), headings)
         if days and {*timed} <= {at, headings.index(days)}:
@@ -506,13 +582,30 @@ def _time_columns(
         raise InputError(f"{name}: the first row holds numbers. {advice.for_missing(['value'])}")
     if (len(timed) != 1 and not has_step) or not len(frame):
         found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
-        fields = ["time", "value"] if headings[1:] else ["value"]
+        is_one_row = not len(frame) and holds_data(headings) and len(headings) > 2
+        fields = ["time", "value"] if headings[1:] and not is_one_row else ["value"]
         remedy = advice.for_missing([field for field in fields if field not in mapped] or fields)
         raise InputError(
             f"{name}: it has {found}; expected one column named Time, and a row for each sample. {remedy}. "
             "For a load without times, give the time between rows, as in step='5m'"
         )
     return timed
+
+
+def _refuse_unlisted_samples(
+    free: pd.DataFrame, samples: int, name: str, mapping: ColumnMapping, *, is_headerless: bool
+) -> None:
+    """Raise InputError if further samples may be in the columns that the caller has neither named nor skipped.
+
+    `samples` is the number of rows of each series.
+    """
+    is_listed = is_headerless or mapping.width
+    count = sum(_has_numbers(cells) for _, cells in free.items()) if is_listed else 0
+    if count > samples or (count and mapping.width == 1):
+        raise InputError(
+            f"{name}: columns leaves out {counted(count, 'column')} of numbers. If they are further samples, write one "
+            "sample in each row. Otherwise, list all columns in order, with '' for each one to skip."
+        )
 
 
 def _counts_rows(others: pd.DataFrame, mapping: ColumnMapping) -> bool:
@@ -532,8 +625,8 @@ def _has_numbers(cells: pd.Series) -> bool:
     return bool(cells.astype(str).str.match(r"[-+.]?[0-9]").any())
 
 
-def _load(text: str, numbers: NumberFormat, heading_cores: float) -> float:
-    """Return a cell with a scale or a unit, such as "1.25K req/s", in the unit of its heading."""
+def _load(text: str, numbers: NumberFormat, heading_cores: float, units: set[str]) -> float:
+    """Return a cell such as "1.25K req/s" in the unit of its heading, and add the cell's own unit to `units`."""
     match = _FORMATTED.fullmatch(text)
     if match is None:
         return float(text)
@@ -542,4 +635,6 @@ def _load(text: str, numbers: NumberFormat, heading_cores: float) -> float:
     # A cell such as "250m" or "2 cores" states cores, whatever the unit of the heading is.
     is_in_cores = _SCALES[scale] < 1 or unit.lstrip("v").startswith(("cpu", "core"))
     is_in_cores |= unit == "%" and heading_cores == 0.01
+    if unit not in ("", "%") or is_in_cores:
+        units.add(unit if unit.endswith("s") and not unit.endswith(("cpus", "cores")) else "cores")
     return value / heading_cores if is_in_cores else value

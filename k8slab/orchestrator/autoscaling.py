@@ -46,7 +46,7 @@ def stored_autoscaler(name: Any, given: Any) -> tuple[str, HorizontalPodAutoscal
 def stored_load(name: str, given: Any, start_ns: int) -> LoadSteps:
     """Return the steps of a load whose time 0 is `start_ns`."""
     is_quantity = bool(np.isscalar(given))
-    load = as_load(Load(given) if is_quantity else given, f"deployment {name!r}")
+    load = as_load(Load(given) if is_quantity else given, f"deployment {name!r}", name)
     period_ns = 0
     if isinstance(load, Load):
         period_ns = duration_ns(load.period)

@@ -26,6 +26,6 @@ def test_pods_are_read(text):
 @pytest.mark.long
 def test_aligned_load_may_have_spaces_but_no_empty_cell():
     text = "Time               web app   db\n2026-01-01 10:00   1         3\n2026-01-01 10:01   2         4\n"
-    assert RecordedLoad.from_file(StringIO(text), column="web app").cpu_milli.tolist() == [1000, 2000]
+    assert RecordedLoad.from_file(StringIO(text), column="web app", cpu_per_unit=1).cpu_milli.tolist() == [1000, 2000]
     with pytest.raises(InputError, match="line 4: a cell is missing"):
         RecordedLoad.from_file(StringIO(text + "2026-01-01 10:02             5\n"), column="web app")

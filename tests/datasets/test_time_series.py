@@ -22,7 +22,7 @@ def read(text, **options):
     ("text", "options"),
     [
         (EXPORT, {}),
-        (WIDE, {"column": "b"}),
+        (WIDE, {"column": "b", "cpu_per_unit": 1}),
         ("\ufeffsep=;\r\nTime;cpu\r\n2026-03-01T08:02Z;3,5\r\n2026-03-01T08:01Z;2,5\r\n2026-03-01T08:00Z;1,5", {}),
         ("Series;Time;Value\na;0;9\nb;0;1.5\nb;60;2.5\na;60;9\nb;120;3.5\n", {"column": "b"}),
         ("Time,Metric,Value\n0,a,1500 mcores\n60,a,2.50 cores\n120,a,3500m\n", {}),
@@ -65,6 +65,6 @@ def test_scenario_reads_a_table(tmp_path):
     (tmp_path / "grafana.csv").write_text(WIDE)
     (tmp_path / "s.toml").write_text(
         '[cluster]\nnodes = 2\n[[deployment]]\nname = "web"\nrequests = {cpu = "1"}\n'
-        'load = {file = "grafana.csv", column = "b"}\n'
+        'load = {file = "grafana.csv", column = "b", cpu_per_unit = 1}\n'
     )
     assert load_scenario(tmp_path / "s.toml").simulation.parts[0].load == EXPECTED

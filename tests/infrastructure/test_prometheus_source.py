@@ -6,23 +6,28 @@ import threading
 from contextlib import contextmanager
 from copy import copy
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
 from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure import PrometheusSource
+from k8slab.simulation import RecordedLoad, RecordedUsage
 
 
 @contextmanager
 def answering(*answers, header="Authorization", location="/moved"):
-    """Yield the URL of a server that gives these (status, body) answers, and the authorization of each request."""
+    """Yield the URL of a server that gives these (status, body) answers, and a header of each request.
+
+    Without a header, the parameters of each request are recorded.
+    """
     authorizations = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             status, body = answers[len(authorizations)]
-            authorizations.append(self.headers[header])
+            authorizations.append(self.headers[header] if header else parse_qs(urlsplit(self.path).query))
             self.send_response(status)
             self.send_header("Location", location)
             self.send_header("Retry-After", "0")
@@ -186,3 +191,44 @@ def test_source_with_the_attributes_of_an_earlier_pickle_can_query(secret):
         vars(earlier).update(secret, url=url, _timeout_s=30.0, _opener=vars(PrometheusSource(url))["_opener"])
         assert copy(earlier).query_range("up", 0, 0).tolist() == [1]  # `copy` restores the state as pickle does.
     assert authorizations == ["Bearer a"]
+
+
+def labeled(*labels, **more):
+    """Return an answer with one sample of 2 for each set of labels."""
+    result = [{"metric": own, "values": [[0, "2"]]} for own in labels]
+    return 200, json.dumps({"data": {"resultType": "matrix", "result": result}, **more})
+
+
+def test_complete_answer_is_asked_for_and_a_partial_one_is_refused():
+    with (
+        answering(labeled({}, warnings=["store is unavailable"]), header=None) as (url, asked),
+        pytest.raises(InputError, match=r"incomplete.*store is unavailable"),
+    ):
+        PrometheusSource(url).query_range("up", 0, 0)
+    assert asked[0]["partial_response"] == ["false"]
+
+
+def test_usage_of_several_clusters_is_refused_with_a_selector():
+    prod, staging = ({"cluster": name, "namespace": "shop", "pod": f"{name}-0"} for name in ("prod", "staging"))
+    with answering(labeled(prod, staging), labeled(prod), header=None) as (url, asked):
+        source = PrometheusSource(url)
+        with pytest.raises(InputError, match="2 clusters: prod and staging") as error:
+            source.usage(0, 0, selector='{namespace="shop"}', resources=["cpu"])
+        selector = str(error.value).split("selector='")[1].split("'")[0]
+        usage = RecordedUsage(source.usage(0, 0, selector=selector, resources=["cpu"]))
+    assert usage.frame["cpu"].tolist() == [2]
+    assert asked[1]["query"][0].startswith("max by (cluster, namespace, pod, container)")
+    assert 'namespace="shop",cluster="prod"}' in asked[1]["query"][0]
+    with pytest.raises(InputError, match="2 clusters"):
+        RecordedUsage({"cpu": json.loads(labeled(prod, staging)[1])})
+
+
+def test_query_says_whether_the_loads_of_workloads_are_cores():
+    with answering(*[labeled({"namespace": "shop", "workload": "web"})] * 2) as (url, _):
+        cores = PrometheusSource(url).query_workloads("sum(rate(container_cpu_usage_seconds_total[5m]))", 0, 0)
+        requests = PrometheusSource(url).query_workloads("sum(rate(http_requests_total[5m]))", 0, 0)
+    assert RecordedLoad.by_workload(cores)["shop/web"] == RecordedLoad(cores["shop/web"])
+    with pytest.raises(InputError, match=r"http_requests_total.*cpu_per_unit"):
+        RecordedLoad.by_workload(requests)
+    assert RecordedLoad.by_workload(requests, cpu_per_unit="5m")["shop/web"].cpu_milli.tolist() == [10]
+    assert RecordedLoad((requests["shop/web"] / 2).rename("cores")).cpu_milli.tolist() == [1000]

@@ -8,6 +8,7 @@ from k8slab import simulation as sim
 from k8slab.analysis import Elasticity, Energy, ResponseTime, Traffic
 from k8slab.domain.metrics.run_metrics import DEFINITIONS
 from k8slab.domain.metrics.study_metrics import family_of
+from k8slab.experiments.runtime.scenario_reporters import REPORTERS
 from tests.laws.evidence import differ
 from tests.laws.facts import facts_of
 from tests.laws.studies import FIRST_WITH_ACTIONS, draw
@@ -19,6 +20,8 @@ pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 END_S = 3600
 # No event happens at this time.
 START_S = 1200.0007
+# These ends of a warm-up lie well within the steps of each reporter, and shortly after a change of the load.
+OFF_GRID_S = [707.0007, 1931.0007]
 ZONE = "label:topology.kubernetes.io/zone"
 # Only replays and runs to completion have these. tests/experiments/test_warmup.py checks them.
 OF_REPLAYS = {"jobs_stranded", "unstarted_wait_max", "warmup_jobs_unfinished"}
@@ -51,6 +54,17 @@ def measured_service():
         Traffic(flows, price_between_zones=0.02),
     ]
     return k8slab.Simulation(nodes(4), parts, autoscalers=[sim.HorizontalAutoscaler("web", 2, 8)], reporters=reporters)
+
+
+def service_that_changes_zones():
+    """During each warm-up of `OFF_GRID_S`, the load falls and a replica of db moves, within one step of 5 minutes."""
+    load = pd.Series([3.5, 0.5, 3, 1], index=[0, 690, 1300, 1900])
+    # If both ends of a flow moved within a step, its traffic would not be the sum of those of the step's parts.
+    in_x = {"nodeSelector": {ZONE[6:]: "x"}}
+    web = sim.Deployment("web", {"cpu": 2}, replicas=2, load=sim.RecordedLoad(load, gaps="hold"), spec=in_x)
+    health = sim.Health(drains=[sim.Drain(node=f"n{node}", at=at, uncordon=50) for node, at in ((2, 650), (3, 1850))])
+    parts = [web, sim.Deployment("db", {"cpu": 1}, replicas=2)]
+    return k8slab.Simulation(nodes(4), parts, health=health, reporters=measured_service().reporters)
 
 
 def early_and_late_incidents():
@@ -152,6 +166,18 @@ def splits():
 def test_every_metric_has_a_rule():
     examples = (name.replace("<name>", "").replace("<resource>", "cpu") for name in DEFINITIONS.keys() - OF_REPLAYS)
     assert [name for name in examples if not rule_of(name)] == []
+
+
+def test_one_study_has_every_built_in_reporter():
+    assert {type(reporter).__name__ for reporter in measured_service().reporters} == set(REPORTERS.values())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("start_s", OFF_GRID_S)
+@pytest.mark.parametrize("study", [measured_service, service_that_changes_zones])
+def test_reporters_leave_out_a_warmup_that_ends_within_a_step(study, start_s):
+    split = Split(study().run(END_S, progress=False), start_s, is_settled=True)
+    assert [f"{name}: {evidence}" for name, evidence in split.violations() if evidence] == []
 
 
 @pytest.mark.long

@@ -55,12 +55,9 @@ class Window(NamedTuple):
         start = self.start_ns if column.endswith("_ns") else self.start_s
         return frame[frame[column] >= start] if self.start_ns else frame
 
-    def shares(self, start_s: npt.ArrayLike, end_s: npt.ArrayLike) -> npt.NDArray[np.float64]:
-        """Return the share of each interval that lies within the window."""
-        start, end = np.asarray(start_s, dtype=np.float64), np.asarray(end_s, dtype=np.float64)
-        shares = (start >= self.start_s).astype(np.float64)
-        np.divide(end - self.start_s, end - start, out=shares, where=(start < self.start_s) & (self.start_s < end))
-        return shares
+    def split(self, edges_ns: Ints) -> Ints:
+        """Return the edges of time bins with the start among them, so that no bin is partly in the window."""
+        return np.union1d(edges_ns, [min(self.start_ns, edges_ns[-1])])
 
 
 def warmup_words(warmup_s: float) -> str:

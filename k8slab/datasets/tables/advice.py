@@ -15,6 +15,8 @@ from k8slab.domain.cluster.job_columns import WORKFLOW_FIELD
 from k8slab.units import joined
 
 _WORKFLOW_HEADING: Final = re.compile("(?:workflow|wf|dag|pipeline)(?:run)?(?:name|u?id)?")
+# Two cells, one in each line.
+_DATE_AND_TIME: Final = re.compile(r"(?m)^\d+[-/.]\w+[-/.]\d+\n\d\d?:\d\d")
 _OVERCOMMIT_HEADING: Final = re.compile("overcommit|oversubscri|allocationratio")
 
 
@@ -47,7 +49,7 @@ class TableAdvice:
         kept = {name: heading for name, heading in given.columns.items() if f"{name}_fraction" not in columns}
         selected = dict([*(given.where or {}).items(), *where.items()])
         arguments: dict[str, object] = {
-            "columns": {**kept, **columns},
+            "columns": self._columns(kept, columns),
             "units": {**given.units, **units},
             "where": selected,
         }
@@ -59,6 +61,17 @@ class TableAdvice:
             for pair in pairs.items()
         ]
         return f"{call} ({' '.join(options)})" if self.flag and options else call
+
+    def _columns(self, kept: Mapping[str, str | int], further: Mapping[str, str]) -> object:
+        """Return the argument `columns`. A list stays a list if it can, because it also says what to skip."""
+        # Without a header, the headings are the positions as text, which could be mistaken for the cells of a header.
+        is_numbered = list(self.headings) == [str(position) for position in range(len(self.headings))]
+        added = {name: int(text) if is_numbered and text.isdecimal() else text for name, text in further.items()}
+        columns = {**kept, **added}
+        names = {position: name for name, position in columns.items() if isinstance(position, int)}
+        if self.given is None or not self.given.width or len(names) < len(columns):
+            return columns
+        return [names.get(position, "") for position in range(max(self.given.width, max(names, default=0) + 1))]
 
     def choices(self, name: str, columns: Mapping[str, pd.Series]) -> str:
         """Return the call that reads a field from each of some columns, and that column's first cell above 0."""
@@ -84,9 +97,15 @@ class TableAdvice:
         found = self.found
         if self.given is None:
             return f"{found}. Rename the columns, or add a header row, so that the table has {joined(fields)}"
-        if holds_data(self.headings):
-            option = f" or {self.flag} {','.join(fields)}" if self.flag else ""
-            listed = f"columns={list(fields)}{option}, with '' for a column to skip"
+        if self.given.width:
+            absent = [name for name in fields if name not in self.given.columns]
+            return f"{found}. If the table has a column for {joined(absent)}, add that to the list" if absent else found
+        if holds_data(self.headings) and not self.given.columns:
+            in_order = list(fields)
+            if "time" in fields and _DATE_AND_TIME.search("\n".join(self.headings[:40])):
+                in_order.insert(in_order.index("time"), "date")
+            option = f" or {self.flag} {','.join(in_order)}" if self.flag else ""
+            listed = f"columns={in_order}{option}, with '' for a column to skip"
             found += f". If the table has no header row, list the fields in the order of its columns, as in {listed}"
         example = {name: self.likely_heading(name) for name in fields}
         return f"{found}. Name headings as in {self.call(example)}. Give units= in the same way"

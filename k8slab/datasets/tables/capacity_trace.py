@@ -14,6 +14,7 @@ from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import TIME_FIELD, Layout
+from k8slab.datasets.tables.step_series import holding_rows
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.dates import EARLIEST_DATE_S, Dates, Role, with_attributes
 from k8slab.domain.instants import SECOND_NS
@@ -36,6 +37,7 @@ _LAYOUT: Final = Layout(
         "available": "capacity|availableinstances|availablenodes",
         "zone": "availabilityzone|az",
         "instance_type": ("instancetype", "type", "machinetype", "vmsize"),
+        "series": "",
     },
 )
 # Two times are always evenly spaced, so they do not show that a trace has a regular step.
@@ -123,16 +125,11 @@ def _read_part(source: object, zone: str, mapping: ColumnMapping) -> _Part:
     cells = table.cells("available")
     counts = cells.numbers(expected="a number of nodes")
     cells.reject(~(counts >= 0) | (counts % 1 != 0), "a whole number of nodes, 0 or more. Round it, or remove the row")
-    table.report_unused(_LAYOUT.fields, "Capacity is read by time, zone and instance type.")
+    holding = holding_rows(table, series, times.seconds[0], cells, counts)
+    table.report_unused((), "Capacity is read by time, zone and instance type.")
     rows = rows.assign(time_s=times.seconds[0], available=np.minimum(counts, np.iinfo(np.int32).max).astype(np.int64))
-
-    order = np.lexsort((times.seconds[0], series))
-    is_same_series = np.append(False, np.diff(series[order]) == 0)
-    is_same_time = np.append(False, np.diff(times.seconds[0][order]) == 0)
-    is_same_count = np.append(False, np.diff(counts[order]) == 0)
-    is_contradiction = is_same_series & is_same_time & ~is_same_count
-    cells.reject(np.isin(np.arange(len(rows)), order[is_contradiction]), "one count for each time, zone and type")
-    changes = rows.iloc[order[~(is_same_series & is_same_count)]]
+    is_change = np.append(True, (np.diff(series[holding]) != 0) | (np.diff(counts[holding]) != 0))
+    changes = rows.iloc[holding[is_change]]
     return _Part(changes, end_s or _end_s(np.unique(times.seconds[0])), times.are_dates, table.notices)
 
 

@@ -23,6 +23,7 @@ type Where = Mapping[str | int, Any]
 _DATA: Final = re.compile(r"[-+.]?\d|(?i:(?:nan|inf|n/a|#n/a|#div/0!)$)|.*(?:\d:\d\d|\d, \d{4})")
 _SEPARATORS: Final = "\t;|, "
 _MAX_ROW_LENGTH: Final = 10_000
+_CLOCK_FIELDS: Final = ("time", "at", "submit", "start", "arrival")
 
 
 @dataclass(frozen=True)
@@ -34,6 +35,7 @@ class ColumnMapping:
     width     : the number of columns, if they were given as a list, or else 0
     where     : by heading, the value of the rows to read
     has_start : whether the date of time 0 is given
+    whole     : all of the user's arguments, if these are only the part for one table
     """
 
     columns: Mapping[str, str | int]
@@ -41,6 +43,7 @@ class ColumnMapping:
     width: int = 0
     where: Where | None = None
     has_start: bool = False
+    whole: ColumnMapping | None = None
 
     @classmethod
     def of(cls, columns: Columns, units: Units, where: Where | None = None, start: object = None) -> ColumnMapping:
@@ -71,6 +74,16 @@ class ColumnMapping:
             arguments = "where applies" if self.where else "columns and units apply"
             raise InputError(f"{origin}: {arguments} only to plain tables")
 
+    def skips(self, position: int) -> bool:
+        """Return whether the user's list of fields marks a column with ""."""
+        return position < self.width and position not in self.columns.values()
+
+    @property
+    def days(self) -> str | int | None:
+        """The column of the field date, if another field has the times of day that belong to it."""
+        has_clock = any(self.columns.get(name, "") != "" for name in _CLOCK_FIELDS)
+        return self.columns["date"] if has_clock and self.columns.get("date", "") != "" else None
+
     def names(self, heading: str) -> bool:
         """Return whether the user has named this heading."""
         return any(isinstance(text, str) and squash(text) == squash(heading) != "" for text in self.columns.values())
@@ -84,6 +97,11 @@ class ColumnMapping:
             # A comma in a row of data may be a decimal mark, and a space may be part of a date.
             separator = next((mark for mark in _SEPARATORS if line.count(mark) >= last), header.separator)
             header = replace(header, cells=_cells(line, separator), separator=separator, is_aligned=False)
+        if self.columns == {"value": 0} and holds_data(header.cells) and not text[header.end :].strip():
+            # The only row of a load has several samples, and not one with separators of thousands.
+            is_spaced = " " in line.strip() and ", " not in line and all(map(_DATA.match, line.split()))
+            separator = next((mark for mark in "\t;|" if mark in line), " " if is_spaced else ",")
+            header = replace(header, cells=_cells(line.strip(), separator), separator=separator, is_aligned=False)
         if self.width > 1 and (len(header.cells) < self.width or (not last and holds_data(header.cells))):
             header = self._with_width(header, line, text)
         mapped = [cell for position, cell in enumerate(header.cells) if position in self.columns.values()]

@@ -75,6 +75,8 @@ def data_rows(
     """
     headings = [cell.strip() for cell in header.cells]
     skipped = _text_rows(frame, headings, frame.index if typed is None else typed)
+    if not header.line:  # Without a header, the headings are 0, 1 and so on, which a row of data can equal.
+        skipped.pop("repeated header", None)
     if typed is None:
         skipped.pop("footnote", None)
         if len(frame) and is_total_label(label := str(frame.iloc[-1, 0])):

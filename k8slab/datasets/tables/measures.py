@@ -1,21 +1,25 @@
 """Read the tables of the reporters `Energy` and `Traffic`: power curves, carbon intensities and traffic."""
 
 import hashlib
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
+from k8slab.datasets.tables.column_units import any_unit
 from k8slab.datasets.tables.files import open_table
-from k8slab.datasets.tables.headings import TIME_FIELD, Layout
+from k8slab.datasets.tables.headings import TIME_FIELD, Layout, squash
+from k8slab.datasets.tables.step_series import holding_rows
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.rates import parse_rate
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.text import TextSource
 from k8slab.units import counted
@@ -43,15 +47,17 @@ _POWER: Final = Layout(
         EMPTY_COLUMN: f"empty{_WATTS}",
     },
 )
-_INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:per)?kwh)?"
+_OF_CO2_PER: Final = "(?:co[2₂](?:eq?)?)?(?:per)?"
+_INTENSITY: Final = f"(?:(?:carbon|co2e?)?intensity)?(?:g{_OF_CO2_PER}kwh)?"
 _CARBON: Final = Layout(
     "carbon intensity",
     "time",
     {
         "time": TIME_FIELD,
-        "carbon_intensity": f"{_INTENSITY}(?:lca|lifecycle)?",
+        "carbon_intensity": (f"{_INTENSITY}(?:lca|lifecycle)?", f"(?!.*direct).*g{_OF_CO2_PER}kwh"),
         "direct_intensity": f"{_INTENSITY}direct",
         "zone": "availabilityzone|az",
+        "series": "",
     },
 )
 _TRAFFIC: Final = Layout(
@@ -67,6 +73,46 @@ _TRAFFIC: Final = Layout(
 )
 # Only the direct emissions of a grid without fossil fuels stay below this many grams per kWh. All do in kilograms.
 _MIN_PLAUSIBLE_GRAMS: Final = 2
+_GRAMS: Final = {"kg": 1e3, "g": 1.0, "lbs": 453.59237, "lb": 453.59237, "tonnes": 1e6, "t": 1e6}
+_KILOWATT_HOURS: Final = {"k": 1.0, "m": 1e3, "g": 1e6}  # by the prefix of Wh
+
+
+class _Units(NamedTuple):
+    """The units of one kind of amount.
+
+    size    : returns what 1 stands for in the unit at the end of a text, or None if it has no such unit
+    example : a unit for messages
+    """
+
+    size: Callable[[str], float | None]
+    example: str
+
+
+def _watts_per_unit(text: str) -> float | None:
+    match = re.search(r"(?i)(?<![a-z])(k|kilo)?(?:w|watts?)[)\]]?$", text)
+    return match and (1e3 if match[1] else 1.0)
+
+
+def _grams_per_unit(text: str) -> float | None:
+    # A word such as "avg" or "unit" before the unit must not become a part of it.
+    mass = f"(?<![a-z])({'|'.join(_GRAMS)})"
+    match = re.search(rf"{mass}[ _]?(?:co[2₂](?:[-_ ]?eq?)?)?[ _]?(?:per|/)?[ _]?([kmg]) ?wh", text.lower())
+    return match and _GRAMS[match[1]] / _KILOWATT_HOURS[match[2]]
+
+
+def _bytes_per_unit(text: str) -> float | None:
+    match = re.search(
+        r"(?<![A-Za-z])([kKMGT]i?)?((?i:bytes?|bits?)|B|b)(?:/s|ps|[ _]per[ _]s(?:ec|econd)?)[)\]]?$", text
+    )
+    if match is None:
+        return None
+    is_bytes = match[2] == "B" or match[2].lower().startswith("byte")
+    return parse_rate(f"1 {match[1] or ''}{'B' if is_bytes else 'b'}")
+
+
+_POWER_UNITS: Final = _Units(_watts_per_unit, "kW")
+_CARBON_UNITS: Final = _Units(_grams_per_unit, "g/kWh")
+_TRAFFIC_UNITS: Final = _Units(_bytes_per_unit, "MB/s")
 
 
 class CheckedTable:
@@ -81,14 +127,33 @@ class CheckedTable:
         return f"<CheckedTable {counted(len(self.frame), 'row')}, sha256 {digest[:12]}>"
 
 
-def read_power_curves(source: TableSource) -> CheckedTable:
+def energy_mappings(mapping: ColumnMapping) -> tuple[ColumnMapping, ColumnMapping]:
+    """Divide the arguments of `Energy` between the power table and the carbon table, which have different fields."""
+    for name in (*mapping.columns, *mapping.units):
+        if not (_POWER.knows(name) or _CARBON.knows(name)):
+            raise UnknownName("field", name, ["node_type", "idle_watts", "max_watts", *GPU_COLUMNS, *_CARBON.fields])
+
+    def part(layout: Layout) -> ColumnMapping:
+        columns = {name: column for name, column in mapping.columns.items() if layout.knows(name)}
+        units = {name: unit for name, unit in mapping.units.items() if layout.knows(name)}
+        return replace(mapping, columns=columns, units=units, width=mapping.width if columns else 0, whole=mapping)
+
+    of_power, of_carbon = part(_POWER), part(_CARBON)
+    if of_power.width and of_carbon.width:
+        raise InputError("Energy: columns lists the fields of both tables. Map each field to its position instead")
+    return replace(of_power, where=None), of_carbon
+
+
+def read_power_curves(source: TableSource | CheckedTable, mapping: ColumnMapping = UNMAPPED) -> CheckedTable:
     """Return `node_type`, the `CURVE_COLUMNS` and `EMPTY_COLUMN` of the table, and `GPU_COLUMNS`. NaN is empty."""
-    table = open_table(source, _POWER, "the power table")
+    if isinstance(source, CheckedTable):
+        return _as_read(source, mapping)
+    table = _open(source, _POWER, "the power table", mapping)
     table.require("node_type", "idle_watts", "max_watts")
     frame = pd.DataFrame({"node_type": _names(table, "node_type")})
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS, EMPTY_COLUMN):
         if column in table.headings:
-            frame[column] = _amounts(table, column, "watts, 0 or more", _watts)
+            frame[column] = _amounts(table, column, "watts, 0 or more", _POWER_UNITS, _watts)
     # Add the GPU columns that the table lacks, filled with NaN.
     frame = frame.reindex(columns=list(dict.fromkeys([*frame, *GPU_COLUMNS])))
     # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.
@@ -106,43 +171,43 @@ def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *
     table.cells("node_type").reject(~is_valid.to_numpy(), f"a row with {idle}, and {peak} of at least as much")
 
 
-def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> CheckedTable:
+def read_carbon_intensity(source: TableSource | CheckedTable, mapping: ColumnMapping = UNMAPPED) -> CheckedTable:
     """Return `zone` ("" for all), `time_s`, `is_date` and `grams_per_kwh`, sorted by zone and time."""
+    if isinstance(source, CheckedTable):
+        return _as_read(source, mapping)
     source = as_pandas(source)
     if isinstance(source, pd.Series):
         if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
             raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
-        heading = str(source.name) if _states_grams(str(source.name)) else "carbon_intensity"
+        heading = str(source.name) if _grams_per_unit(str(source.name)) else "carbon_intensity"
         source = {"time": source.index, heading: source.to_numpy()}
-    table = open_table(source, _CARBON, "the carbon intensity")
+        mapping = replace(mapping, columns={"carbon_intensity": heading, **mapping.columns})
+    table = _open(source, _CARBON, "the carbon intensity", mapping)
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
-    table.require("time", column)
+    table.require("time", column, *table.headings.keys() & {"zone"})
     zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
-    table.mapping = replace(table.mapping, has_start=has_start)
-    times = table.sample_times(pd.factorize(np.array(zones))[0])
-    grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
+    series = pd.factorize(np.array(zones), sort=True)[0]
+    times = table.sample_times(series)
+    grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more", _CARBON_UNITS)
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
-    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS and not _states_grams(table.headings[column]):
+    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS and _unit_size(table, column, _CARBON_UNITS) is None:
+        unit_call = table.advice.unit_call(column)
         raise InputError(
-            f"{table.origin}: the highest value, {grams.max():g}, is too low for grams per kWh. Multiply kilograms by "
-            "1,000. For a grid that is this clean, pass a table with the columns time and gCO2/kWh"
+            f"{table.origin}: the highest value, {grams.max():g}, is too low for grams per kWh. Pass "
+            f"{unit_call('kg/kWh')} for {1000 * grams.max():g} g, or {unit_call('g/kWh')} for a grid that is this clean"
         )
     frame = pd.DataFrame(
         {"zone": zones, "time_s": times.seconds[0], "is_date": times.are_dates, "grams_per_kwh": grams}
     )
-    is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
-    table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")
-    frame = frame.drop_duplicates().sort_values(["zone", "time_s"], ignore_index=True)
+    frame = frame.iloc[holding_rows(table, series, times.seconds[0], table.cells(column), grams)].reset_index(drop=True)
     return _finished(table, frame, f"The intensity is read from {table.headings[column]}.")
 
 
-def _states_grams(heading: str) -> bool:
-    return _CARBON.knows(heading) and "kwh" in heading.lower()
-
-
-def read_traffic(source: TableSource) -> CheckedTable:
+def read_traffic(source: TableSource | CheckedTable, mapping: ColumnMapping = UNMAPPED) -> CheckedTable:
     """Return `source`, `destination` and `bytes_per_second`. Names start with "NAMESPACE/" if the table has it."""
-    table = open_table(source, _TRAFFIC, "the traffic table")
+    if isinstance(source, CheckedTable):
+        return _as_read(source, mapping)
+    table = _open(source, _TRAFFIC, "the traffic table", mapping)
     table.require("source", "destination", "bytes_per_second")
     frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})
     for end in ("source", "destination"):
@@ -150,9 +215,42 @@ def read_traffic(source: TableSource) -> CheckedTable:
             frame[end] = pd.Series(_names(table, f"{end}_namespace")) + "/" + frame[end]
     table.cells("destination").reject(frame.duplicated().to_numpy(), "one row for each source and destination")
     expected = "a rate of 0 or more, such as 5000, 5 kB/s or 40 kbit/s"
-    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _bytes_per_second)
+    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _TRAFFIC_UNITS, _bytes_per_second)
     table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
     return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
+
+
+def _as_read(table: CheckedTable, mapping: ColumnMapping) -> CheckedTable:
+    if mapping:
+        raise InputError("the reporter's table has been read. Pass its source with columns, units or where")
+    return table
+
+
+def _open(source: TableSource, layout: Layout, what: str, mapping: ColumnMapping) -> Table:
+    """Open a table. `Table` converts only the unit of the times, and `_amounts` all others."""
+    of_times = {name: unit for name, unit in mapping.units.items() if layout.column_for(name).name == "time"}
+    table = open_table(source, layout, what, replace(mapping, units=of_times, whole=mapping.whole or mapping))
+    table.stated_units = {layout.column_for(name).name: unit for name, unit in mapping.units.items()}
+    if absent := sorted(table.stated_units.keys() - table.headings.keys()):
+        raise InputError(f"{table.origin}: units names a field without a column. {table.advice.for_missing(absent)}")
+    return table
+
+
+def _unit_size(table: Table, column: str, units: _Units) -> float | None:
+    """Return what 1 stands for by the user's unit or the heading's, or None. Raises InputError for an unknown unit."""
+    heading = table.headings[column]
+    stated = table.stated_units.get(column, "")
+    size = units.size(stated or heading)
+    if stated and size is None:
+        raise InputError(f"{table.origin}: units[{column!r}] is {stated!r}; expected a unit such as {units.example!r}")
+    match = table.layout.match(heading)
+    is_usual = match is not None and match.rank == 1
+    if size is None and not is_usual and (any_unit(heading) or re.search("[kmg]wh|bps", squash(heading))):
+        raise InputError(
+            f"{table.origin}: the unit of {heading!r} is unclear. State it, as in "
+            f"{table.advice.unit_call(column)(units.example)}"
+        )
+    return size
 
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
@@ -168,14 +266,15 @@ def _names(table: Table, column: str) -> list[str]:
 
 
 def _amounts(
-    table: Table, column: str, expected: str, parse: Callable[[str, NumberFormat], float] | None = None
+    table: Table, column: str, expected: str, units: _Units, parse: Callable[[str, NumberFormat], float] | None = None
 ) -> Numbers:
-    """Return a column of numbers that are not negative, with NaN for empty cells."""
+    """Return a column of numbers that are not negative, with NaN for empty cells. `parse` reads a cell with a unit."""
+    size = _unit_size(table, column, units) or 1.0
     # Infer the number format from all columns of amounts that were read as text.
     numeric = table.frame.filter(regex="watts|intensity|bytes").select_dtypes(exclude="number")
     numbers = NumberFormat.infer(map(str, set(numeric.to_numpy().ravel().tolist())), table.separator)
     cells = replace(table.cells(column), number_format=numbers)
-    amounts = cells.numbers(float if parse is None else lambda text: parse(text, numbers), expected)
+    amounts = cells.numbers(float if parse is None else lambda text: parse(text, numbers) / size, expected) * size
     cells.reject(amounts < 0, expected)
     return amounts
 

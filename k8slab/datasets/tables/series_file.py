@@ -44,6 +44,13 @@ def read_series_frame(
     return frame.loc[:, has_heading | has_content], header, notices + text_rows, name
 
 
+def as_one_column(frame: pd.DataFrame) -> pd.DataFrame:
+    """Return the cells of a single row as the first column. Two cells stay a row: they may be a time and a value."""
+    if len(frame) != 1 or frame.shape[1] <= 2:
+        return frame
+    return pd.DataFrame({frame.columns[0]: frame.iloc[0].to_numpy()}, index=pd.RangeIndex(1, frame.shape[1] + 1))
+
+
 def with_time_column(frame: pd.DataFrame) -> pd.DataFrame:
     """Return a frame with numbered rows. An index that has a name, or holds the only times, becomes a column."""
     if frame.index.dtype.kind in "mM" and not any(map(is_time_heading, map(str, frame))):

@@ -113,16 +113,16 @@ def read_times(
     series : int64[rows], optional
         If the rows are samples, the code of each row's series.
     """
-    dated = [cells for cells in columns if _holds_dates(cells)]
+    dated = [cells for cells in columns if holds_dates(cells)]
     if dated:
         for cells in columns:
-            if not _holds_dates(cells):
+            if not holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
         dates = _read_dates(columns, unit)
         if series is None:
             return dates
         return dates._replace(seconds=[_past_repeated_hour(columns[0], dates.seconds[0], series, unit)])
-    if unit not in TIME_UNITS and (unit == CLOCK or _are_days(columns[0].days) or all(map(_holds_clock, columns))):
+    if unit not in TIME_UNITS and (unit == CLOCK or _are_days(columns[0].days) or all(map(holds_clock, columns))):
         return _read_times_of_day(columns, unit, series)
     numbers = [read_durations(cells, unit if unit in TIME_UNITS else "") for cells in columns]
     known = np.concatenate(numbers)
@@ -197,15 +197,18 @@ def _format_span(seconds: float) -> str:
     return f"{seconds / DAY_S / 365.25:,.0f} years" if seconds > 730 * DAY_S else format_duration(round(seconds * 1e9))
 
 
-def day_heading(cells: Cells, headings: Sequence[str]) -> str:
-    """Return the heading of the dates beside times of day, such as "Date", or "end_date" for "end_time", or ""."""
+def day_heading(cells: Cells, headings: Sequence[str], stated: str = "") -> str:
+    """Return the heading of the dates beside times of day, such as "Date", or "end_date" for "end_time", or "".
+
+    `stated` is the heading that the user has given for the field date.
+    """
     if cells.values.dtype.kind != "O" or not len(cells.values):
         return ""
     if not _STARTS_AS_CLOCK.match(str(cells.values.iloc[int(cells.values.notna().argmax())])):
         return ""
     by_word = {re.sub(r"[\W_]", "", heading.lower()): heading for heading in headings if heading != cells.heading}
     own = re.sub(r"[\W_]|time", "", cells.heading.lower()) + "date"
-    return by_word.get(own) or by_word.get("date") or by_word.get("day", "")
+    return (own != "date" and by_word.get(own)) or stated or by_word.get("date") or by_word.get("day", "")
 
 
 def _holds_numbers(cells: Cells) -> bool:
@@ -255,7 +258,7 @@ def _past_repeated_hour(cells: Cells, seconds: Numbers, series: Ints, unit: str)
     return np.asarray(seconds + 3600 * ((falls_so_far > 0) | (seconds > before.max())))
 
 
-def _holds_clock(cells: Cells) -> bool:
+def holds_clock(cells: Cells) -> bool:
     """Return whether all cells with content are times of day."""
     if cells.values.dtype.kind != "O" or not cells.values.dropna().head(20).astype(str).str.contains(":").any():
         return False
@@ -265,7 +268,7 @@ def _holds_clock(cells: Cells) -> bool:
 
 def _are_days(cells: Cells | None) -> bool:
     """Return whether a column has dates, and not the names or the numbers of days."""
-    return cells is not None and (_holds_dates(cells) or cells.values.head(1).astype(str).str.match(r"\d{5}").any())
+    return cells is not None and (holds_dates(cells) or cells.values.head(1).astype(str).str.match(r"\d{5}").any())
 
 
 def _read_times_of_day(columns: Sequence[Cells], unit: str, series: Ints | None) -> Times:
@@ -407,7 +410,8 @@ def _compact_dates(values: Numbers) -> Numbers:
     return np.asarray(midnights[codes] + hours * 3600 + minutes * 60 + seconds)
 
 
-def _holds_dates(cells: Cells) -> bool:
+def holds_dates(cells: Cells) -> bool:
+    """Return whether any of the first cells of a column is a date."""
     if cells.values.dtype.kind != "O":
         return bool(cells.values.dtype.kind == "M")
     filled = cells.values.head(100).dropna().astype(str).tolist()

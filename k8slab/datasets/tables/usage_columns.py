@@ -109,8 +109,8 @@ class _Choice:
     def _measures(self) -> dict[str, Measure]:
         """Return what each heading of the resource says, if its column has numbers. A sign % in a cell is its unit."""
         found = {}
-        for heading in self._table.written:
-            measure = measure_of(heading)
+        for position, heading in enumerate(self._table.written):
+            measure = None if self._table.skips(position) else measure_of(heading)
             if self.resource in self._table.stated and heading == self._table.headings.get(self._column):
                 unit = PERCENT if self._table.suffixes.get(self._column) == PERCENT else ""
                 measure = Measure(self.resource, Role.USAGE, unit)

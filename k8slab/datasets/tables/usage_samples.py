@@ -13,7 +13,7 @@ from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.column_units import known_unit, unit_choices
 from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import field_of, squash
-from k8slab.datasets.tables.series_labels import refuse_several_series, separating
+from k8slab.datasets.tables.series_labels import refuse_several_series, separating_within
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS
 from k8slab.datasets.tables.usage_amounts import read_amounts, share_choices, states_unit
@@ -135,7 +135,8 @@ def read_usage_table(
     fractions = tuple(resource for resource, column in columns.items() if column.endswith("_fraction"))
     amounts = {resource: read_amounts(table, column) for resource, column in columns.items()}
     if "container" not in table.omitted and not prefer:
-        _refuse_several_series(table, key, series, seconds, has_containers=bool(container))
+        values = next(iter(amounts.values()))
+        _refuse_several_series(table, key, series, seconds, values, has_containers=bool(container))
     if key == "job" and clock != "age":
         # The times of a job count from its first sample.
         seconds = since_first(seconds, codes)
@@ -217,14 +218,17 @@ def _rates(totals: Numbers, series: Ints, seconds: Numbers) -> Numbers:
     return np.asarray(rates.reindex(range(len(totals))).to_numpy())
 
 
-def _refuse_several_series(table: Table, key: str, series: Ints, seconds: Numbers, *, has_containers: bool) -> None:
-    """Raise InputError if a skipped column separates several series in the one with the most samples."""
-    rows = series == np.bincount(series).argmax()
+def _refuse_several_series(
+    table: Table, key: str, series: Ints, seconds: Numbers, values: Numbers, *, has_containers: bool
+) -> None:
+    """Raise InputError if a skipped column separates the rows of one name into several series."""
     skipped = [text for text in table.unknown if text in table.written and not table.layout.knows(text)]
-    labels = separating(table.written_frame.loc[rows, skipped], seconds[rows])
+    labels = separating_within(table.written_frame[skipped], series, seconds, values)
     first = next(iter(labels), "")
     calls = {} if squash(table.headings[key]).startswith("pod") else {"read each as a pod": {"pod": first}}
-    calls |= {} if has_containers else {"add them up": {"container": first}, "read one series": {"container": ""}}
+    calls |= {} if has_containers else {"add them up": {"container": first}}
+    if len(labels) and not has_containers and not pd.MultiIndex.from_arrays([series, seconds]).has_duplicates:
+        calls["read one series"] = {"container": ""}
     others = {purpose: table.advice.call(columns) for purpose, columns in calls.items()}
     refuse_several_series(table.origin, labels, table.advice, others)
 

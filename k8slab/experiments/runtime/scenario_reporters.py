@@ -1,5 +1,6 @@
 """The tables [[reporter]] of a scenario file."""
 
+from dataclasses import fields
 from typing import Final
 
 from k8slab import analysis
@@ -14,6 +15,8 @@ REPORTERS: Final = {
     "elasticity": "Elasticity",
 }
 _FILE_KEYS: Final = ("power", "carbon", "flows")
+# The arguments that describe the tables. They are no fields of a reporter.
+_TABLE_KEYS: Final = ("columns", "units", "where")
 
 
 def read_reporter(reader: _Reader, table: Table, where: str) -> Reporter:
@@ -23,5 +26,6 @@ def read_reporter(reader: _Reader, table: Table, where: str) -> Reporter:
     for key in _FILE_KEYS:
         if isinstance(arguments.get(key), str):
             arguments[key] = reader.folder / arguments[key]
-    reporter: Reporter = reader.build(kind, arguments, where, extra=("kind",))
+    has_tables = any(item.name in _FILE_KEYS for item in fields(kind))
+    reporter: Reporter = reader.build(kind, arguments, where, extra=("kind", *(_TABLE_KEYS if has_tables else ())))
     return reporter

@@ -11,6 +11,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.infrastructure.prometheus.responses import WORKLOAD_LABELS, LabeledSeries
+from k8slab.units import shortened
 
 # Series of one container that differ in one of these labels belong to two attempts to run it, or to two scrapes.
 _COPY_LABELS: Final = (
@@ -58,6 +59,11 @@ def container_series(found: Sequence[LabeledSeries], origin: str) -> QueriedUsag
     >>> container_series([LabeledSeries(labels, np.array([60.0]), np.array([1.5]))], "x").series[0].name
     'shop/web-0'
     """
+    if len(clusters := clusters_of(item.labels for item in found)) > 1:
+        raise InputError(
+            f"{origin}: the series are of {len(clusters):,} clusters: {shortened(clusters, 10)}. Select one in the "
+            f"query, as with cluster={json.dumps(clusters[0])}, or in a table with where=."
+        )
     # If an exporter has these labels itself, Prometheus renames them, and `pod` is the pod of the exporter.
     prefix = "exported_" if any(item.labels.get("exported_pod") for item in found) else ""
     # Kubernetes before 1.16 has pod_name and container_name.
@@ -82,6 +88,11 @@ def container_series(found: Sequence[LabeledSeries], origin: str) -> QueriedUsag
         notices.append(Notice("skipped-usage", f"{message} or workload, such as {unnamed[0]}", len(unnamed)))
     series = [ContainerSeries(*key, *_merged(group, key[0], origin)) for key, group in groups.items()]
     return QueriedUsage("pod" if is_by_pod else "workload", series, notices)
+
+
+def clusters_of(labels: Iterable[object]) -> list[str]:
+    """Return the sorted values of the label cluster, given the labels of each series."""
+    return sorted({str(own["cluster"]) for own in labels if isinstance(own, Mapping) and own.get("cluster")})
 
 
 def _first(labels: Mapping[str, Any], keys: Iterable[str]) -> str:

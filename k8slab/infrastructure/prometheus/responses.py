@@ -71,18 +71,22 @@ def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
     ['shop/web']
     """
     columns = {}
+    metrics = set()
     for labels, samples in _samples_by_labels(responses, origin).items():
         name = workload_name(json.loads(labels), origin)
         if name in columns:
             raise InputError(f"{origin}: several series are of {name!r}. Use sum by (namespace, workload) (...).")
         if (metric := _metric_name(json.loads(labels)) or "").endswith("_total{}"):
             raise InputError(f"{origin}: {metric[:-2]} is a counter. Use sum by (namespace, workload) (rate(...)).")
+        metrics.add(metric)
         series = _series(samples, origin)
         by_time = series.groupby(level=0)
         if (by_time.max() > by_time.min()).any():
             raise InputError(f"{origin}: {name!r} has different values at the same time")
         columns[name] = series[~series.index.duplicated()]
-    return pd.concat(columns, axis="columns", sort=True)
+    frame = pd.concat(columns, axis="columns", sort=True)
+    frame.attrs["prometheus"] = {"query": max(metrics), "by_workload": True}  # A metric's name may state its unit.
+    return frame
 
 
 def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]:
@@ -231,6 +235,12 @@ def _warnings_of(response: Any) -> tuple[str, ...]:
 def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
     """Return the series of a response, which is the server's whole answer or already a list of series."""
     for text in _warnings_of(response):
+        # The warnings about the query itself have this prefix. The others come from storage that has failed.
+        if not text.startswith("PromQL"):
+            raise InputError(
+                f"{origin}: the reply is incomplete, because the server warns: {text[:500]}. "
+                "Query again when all storage is up."
+            )
         warn_of_input(f"{origin}: Prometheus warns: {text}")
     if isinstance(response, Mapping):
         if (status := response.get("status", "success")) != "success":

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import ssl
 import urllib.error
 import urllib.request
@@ -23,9 +24,10 @@ from k8slab.domain.ports.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError, QuantityError
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.clocks import WallClock
+from k8slab.infrastructure.prometheus.pod_series import clusters_of
 from k8slab.infrastructure.prometheus.responses import listed_series, parse_compactly, series_of, workloads_of
-from k8slab.infrastructure.prometheus.usage_replies import UsageReplies, usage_query
-from k8slab.units import duration_ns
+from k8slab.infrastructure.prometheus.usage_replies import UsageReplies, matchers_of, usage_query
+from k8slab.units import duration_ns, shortened
 from k8slab.validation import check_positive, is_number
 
 Time = date | str | float
@@ -144,7 +146,7 @@ class PrometheusSource:
         Raises
         ------
         InputError
-            If the query or range is invalid, or if the result is empty or has several series.
+            If the query or range is invalid, or if the result is empty, incomplete or has several series.
         StoreUnavailable
             If the server cannot be reached, fails or does not answer in time.
         AccessDenied
@@ -178,6 +180,7 @@ class PrometheusSource:
             cores, it can be the `loads` of a `Simulation`.
         """
         frame: pd.DataFrame = self._evaluate(query, start, end, step, workloads_of)
+        frame.attrs["prometheus"] = {"query": query, "by_workload": True}
         return frame
 
     def usage(
@@ -203,8 +206,8 @@ class PrometheusSource:
         step : str or float, default "5m"
             The time between samples, as a duration or in seconds.
         selector : str, optional
-            Label matchers, such as ``namespace="shop"``. A server that holds several clusters needs one for the
-            cluster, since pods of the same name would be mixed up.
+            Label matchers, such as ``namespace="shop"``. If the series have several values of the label `cluster`,
+            select one, as in ``cluster="prod"``.
         resources : sequence of {"cpu", "memory", "gpu"}, default ("cpu", "memory")
             What to fetch.
 
@@ -223,6 +226,13 @@ class PrometheusSource:
         for resource, query in queries.items():
             responses = self._responses(query, times_ms, _POINTS_PER_USAGE_REQUEST, parse_compactly)
             series[resource] = listed_series(responses, f"query {query!r} on {self.url}")
+        labels = (item.get("metric") for listed in series.values() for item in listed)
+        if len(clusters := clusters_of(labels)) > 1:
+            matchers = ",".join(filter(None, [matchers_of(selector), f"cluster={json.dumps(clusters[0])}"]))
+            raise InputError(
+                f"{self.url} has the usage of {len(clusters):,} clusters: {shortened(clusters, 10)}. Select one, as "
+                f"with selector={matchers!r} (--selector {shlex.quote(matchers)})"
+            )
         return UsageReplies(self.url, series, len(times_ms))
 
     def _responses(self, query: str, times_ms: range, points: int, parse: _Parser) -> Iterator[Any]:
@@ -247,7 +257,9 @@ class PrometheusSource:
 
     def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int, parse: _Parser) -> Any:
         times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}
-        request = urllib.request.Request(f"{self.url}/api/v1/query_range?{urlencode({'query': query, **times})}")
+        # By default, Thanos leaves out the stores that are down. Other servers ignore this parameter.
+        parameters = urlencode({"query": query, **times, "partial_response": "false"})
+        request = urllib.request.Request(f"{self.url}/api/v1/query_range?{parameters}")
         for name, value in self._headers.items():
             request.add_unredirected_header(name, value)
         redirect = ""

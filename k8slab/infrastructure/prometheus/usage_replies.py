@@ -20,22 +20,27 @@ def usage_query(resource: str, step_ms: int, selector: str = "") -> str:
     A restart, or a second scrape job, gives a container two series at once, so they are combined with max and not sum.
 
     >>> usage_query("memory", 300_000)
-    'max by (namespace, pod, container) (max_over_time(container_memory_working_set_bytes{...}[300s]))'
+    'max by (cluster, namespace, pod, container) (max_over_time(container_memory_working_set_bytes{...}[300s]))'
     """
-    selector = selector.strip().removeprefix("{").removesuffix("}").strip(" ,")
+    selector = matchers_of(selector)
     matchers = f"{_CONTAINERS},{selector}" if selector else _CONTAINERS
     if resource == CPU:
         rates = f"rate(container_cpu_usage_seconds_total{{{matchers}}}[{_window(max(step_ms, _MIN_RATE_WINDOW_MS))}])"
-        return f"max by (namespace, pod, container) ({rates})"
+        return f"max by (cluster, namespace, pod, container) ({rates})"
     # A shorter window could fall between two scrapes.
     window = _window(max(step_ms, 60_000))
     if resource == MEMORY:
         peaks = f"max_over_time(container_memory_working_set_bytes{{{matchers}}}[{window}])"
-        return f"max by (namespace, pod, container) ({peaks})"
+        return f"max by (cluster, namespace, pod, container) ({peaks})"
     if resource == GPU:
         percent = f"avg_over_time(DCGM_FI_DEV_GPU_UTIL{{{selector}}}[{window}])"
-        return f"max by (namespace, pod, container, {_GPU_LABELS}) ({percent}) / 100"
+        return f"max by (cluster, namespace, pod, container, {_GPU_LABELS}) ({percent}) / 100"
     raise UnknownName("resource", str(resource), (CPU, MEMORY, GPU))
+
+
+def matchers_of(selector: str) -> str:
+    """Return the label matchers of a selector, without its braces."""
+    return selector.strip().removeprefix("{").removesuffix("}").strip(" ,")
 
 
 def _window(milliseconds: int) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import datetime
 from os import PathLike
 from typing import Any, Final, Literal, get_args
 
@@ -11,23 +12,24 @@ lazy import pandas as pd
 from k8slab.datasets.tables.column import Cells, without_placeholders
 from k8slab.datasets.tables.column_mapping import ColumnMapping, selected_rows
 from k8slab.datasets.tables.column_units import heading_unit, time_word
+from k8slab.datasets.tables.load_headings import may_name_workload
 from k8slab.datasets.tables.request_log import SUMMED_S, may_be_log
 from k8slab.datasets.tables.series_file import is_time_heading, with_time_column
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS, Times, check_span
-from k8slab.datasets.time_series import STATES_UNIT, SeriesTable, read_each_series
+from k8slab.datasets.time_series import MEASURES, NAMES_WORKLOAD, STATES_UNIT, SeriesTable, read_each_series
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.dates import EARLIEST_DATE_S
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_printed
 from k8slab.files.documents import parse_documents
 from k8slab.files.json_records import holds_records
 from k8slab.files.text import TextSource, decode, read_bytes, source_name, starts_as_json
-from k8slab.simulation.workloads.load_times import (
-    with_gaps_of_table,
-)
+from k8slab.simulation.workloads.load_times import refuse_late_start, with_gaps_of_table
 from k8slab.simulation.workloads.usage_tracks import Samples
 from k8slab.units import Quantity
+from k8slab.validation import error_context
 lazy from k8slab.infrastructure.prometheus.responses import samples_table, workload_name, workloads_of
 
 Gaps = Literal["hold", "interpolate", "zero", "error"]
@@ -51,11 +53,12 @@ def table_options(
     mapping: ColumnMapping,
     step: object,
     repeats: Repeats | None,
-    cpu_per_unit: Quantity,
+    cpu_per_unit: Quantity | None,
     gaps: Gaps | None,
 ) -> dict[str, Any]:
     """Return the given arguments for `SeriesTable`."""
-    if "value" in mapping.units and cpu_per_unit != 1:
+    has_cpu_per_unit = cpu_per_unit not in (None, 1)
+    if "value" in mapping.units and has_cpu_per_unit:
         raise InputError("load: units['value'] and cpu_per_unit both give the unit; expected one of them")
     if repeats is not None and repeats not in get_args(Repeats):
         raise UnknownName("rule for repeats", repeats, get_args(Repeats))
@@ -63,7 +66,10 @@ def table_options(
         if repeats == "merge":
             raise InputError("load: columns={'value': ''} counts the rows; expected repeats='sum', or a column")
         repeats = "sum"
-    options = {"mapping": mapping, "step": step, "repeats": repeats, "has_cpu_per_unit": cpu_per_unit != 1}
+        if cpu_per_unit is None and "value" not in mapping.units:
+            message = "load: each row was counted as one core. Pass the CPU of a request, as in cpu_per_unit='5m'."
+            emit_warnings([Notice("doubtful-unit", message)])
+    options = {"mapping": mapping, "step": step, "repeats": repeats, "has_cpu_per_unit": has_cpu_per_unit}
     if repeats == "sum" and gaps in ("hold", "interpolate"):
         options["empty"] = np.nan
     return options
@@ -148,7 +154,29 @@ def series_by_name(
 def _series_of_frame(frame: pd.DataFrame) -> dict[str, tuple[pd.Series, int]]:
     if frame.columns.has_duplicates or not len(frame.columns):
         raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
-    return {str(name): (series, 0) for name, series in frame.items()}
+    found = {str(name): (series.copy(deep=False), 0) for name, series in frame.items()}
+    for name, (series, _) in found.items():
+        series.attrs[NAMES_WORKLOAD] = may_name_workload(name)
+    return found
+
+
+def as_load_of_workload(series: pd.Series) -> pd.Series:
+    """Return a series whose name is that of a workload, and so says nothing about its unit."""
+    marked = series.copy(deep=False)
+    marked.attrs[NAMES_WORKLOAD] = True
+    return marked
+
+
+def check_common_start(found: Mapping[str, tuple[pd.Series, int]], start: str | datetime | None) -> None:
+    """Refuse the result of `series_by_name` if all series begin late. One alone may be of a newer workload."""
+    earliest = []
+    for name, (series, start_ns) in found.items():
+        with error_context(f"workload {name!r}"):
+            times_ns, values = samples_of_series(series)
+        first_s = series.attrs.get(TABLE_START) or first_date_s(series.index)
+        earliest.append((times_ns + start_ns, values, first_s))
+    times_ns, values, first_s = min(earliest, key=lambda item: item[0][np.isnan(item[1]).argmin()])
+    refuse_late_start(times_ns, values, first_s, start)
 
 
 def _on_one_clock(table: SeriesTable, gaps: Gaps | None) -> dict[str, tuple[pd.Series, int]]:
@@ -160,10 +188,13 @@ def _on_one_clock(table: SeriesTable, gaps: Gaps | None) -> dict[str, tuple[pd.S
         for name, each in series.items()
     }
     has_unit = table.states_unit(table.values)
+    measures = table.measures()
     found = {}
     for name, (times_ns, values) in with_gaps_of_table(samples, expects_gaps=gaps is not None).items():
         shifted = pd.Series(values, times_ns.astype("timedelta64[ns]"), name=name)
         shifted.attrs[STATES_UNIT] = has_unit
+        shifted.attrs[MEASURES] = measures
+        shifted.attrs[NAMES_WORKLOAD] = table.names_workloads(by_workload=True) and may_name_workload(name)
         shifted.attrs[HAS_RULE] = True
         shifted.attrs[SUMMED_S] = series[name].attrs.get(SUMMED_S)
         shifted.attrs[TABLE_START] = float(start_s) if start_s >= MIN_UNIX_SECONDS else None

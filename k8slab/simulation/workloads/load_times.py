@@ -1,19 +1,26 @@
 """Find the step of a recorded load, and the times at which its samples are missing."""
 
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.datasets.start_date import seconds_since_1970
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.dates import date_text
+from k8slab.domain.instants import DAY_NS, HOUR_NS, SECOND_NS
+from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_tracks import GAP_STEPS, SAMPLES_FOR_OWN_STEP, Samples
+from k8slab.units import format_duration
 
 # A long gap is filled at a coarser step, so that it gets about this many points at most.
 _MAX_POINTS_PER_GAP: Final = 1000
 # A series is regular if this share of its intervals is within a quarter of its step.
 _REGULAR_SHARE: Final = 0.8
+# A rate has no value during its first window, so this many samples may be missing at the start.
+_FEW_SAMPLES: Final = 5
 
 
 def median_step(times_ns: Ints) -> int:
@@ -26,6 +33,39 @@ def shifted_samples(times_ns: Ints, values: npt.NDArray[Any], offset_ns: int) ->
     times_ns = times_ns + offset_ns
     first = max(int(np.searchsorted(times_ns, 0, side="right")) - 1, 0)
     return np.append(0, times_ns[first + 1 :]), values[first:]
+
+
+def start_offset_ns(first_s: float | None, start: str | datetime | None) -> int:
+    """Return the time that the argument `start` cuts off, given the Unix time at which the samples begin."""
+    if start is None or first_s is None:
+        return 0
+    return max(round((seconds_since_1970(start, "load") - first_s) * SECOND_NS), 0)
+
+
+def refuse_late_start(times_ns: Ints, values: Floats, first_s: float | None, start: str | datetime | None) -> None:
+    """Raise InputError if a load has no value for a long time from time 0, which would make it constant there.
+
+    `first_s` is the Unix time of the first of `times_ns`, if they have dates. `start` is the date of time 0.
+    """
+    is_known = ~np.isnan(values)
+    if is_known[0] or not is_known.any():
+        return
+    known_ns = int(times_ns[is_known.argmax()])
+    start_ns = start_offset_ns(first_s, start)
+    step_ns = median_step(times_ns)
+    few_samples_ns = max(min(_FEW_SAMPLES * step_ns, DAY_NS), step_ns)
+    small_part_ns = min((int(times_ns[-1]) - start_ns) // 10, HOUR_NS)
+    if known_ns - start_ns <= max(few_samples_ns, small_part_ns):
+        return
+    problem = f"the first sample is {format_duration(known_ns - start_ns)} after the start"
+    filling = "gaps='zero' if there was no load before it, or gaps='hold' to use its value there"
+    if first_s is None:
+        raise InputError(f"load: {problem}. Remove the rows before it, or pass {filling}.")
+    date = date_text(first_s + known_ns / SECOND_NS)
+    raise InputError(
+        f"load: {problem}, at {date}. A server may have deleted older samples: by default, Prometheus keeps 15 days. "
+        f"Pass start={date!r} to begin there, {filling}."
+    )
 
 
 def with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> Samples:

@@ -6,14 +6,11 @@ from typing import Final
 import numpy as np
 lazy import pandas as pd
 
-from k8slab.datasets.tables.column_units import PERCENT, any_unit, heading_unit, resource_units, states_rate
-from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.column_units import PERCENT, heading_unit, states_rate
+from k8slab.datasets.tables.load_headings import Meaning, may_name_workload, meaning_of
 from k8slab.datasets.tables.request_log import SUMMED_S
-from k8slab.datasets.tables.usage_logs import measure_of
-from k8slab.datasets.time_series import STATES_UNIT, cores_per_unit
+from k8slab.datasets.time_series import COUNTED, MEASURES, NAMES_WORKLOAD, STATES_UNIT, cores_per_unit
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.cluster.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
-from k8slab.domain.cluster.resources import CPU, MEMORY
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
@@ -25,8 +22,6 @@ _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
 # reported if it rises in at least this share of its steps.
 COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
-# The key in `Series.attrs` that marks values which the reader has converted to cores.
-_IS_IN_CORES: Final = "k8slab.cores"
 # The headings of counts per period, by its length in seconds.
 _PERIODS: Final = {
     60: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:m|min|minute)(?![a-z])|(?<![a-z])[rqt]pm(?![a-z])"),
@@ -35,19 +30,20 @@ _PERIODS: Final = {
 }
 
 
-def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: float, *, is_given: bool) -> Floats:
+def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: float | None) -> Floats:
     """Return the demand at each sample of a series, with NaN where `values` has it. `given_cores` is cpu_per_unit."""
     name = _measured_name(series)
-    if _COUNTER_NAME.fullmatch(name):
+    is_counter = _COUNTER_NAME.fullmatch(name) is not None
+    if is_counter:
+        values = _rates(name, times_ns, values)
+    if given_cores is None:
+        _require_cpu(series, values)
+        given_cores = 1
+    if is_counter:
         _warn(f"{name} is a counter, so its increase per second is used. To choose the window, query its rate(...).")
-        return _rates(name, times_ns, values) * given_cores
+        return values * given_cores
     named_cores = cores_per_unit(name)
-    # The default of 1 means that the caller gave no unit, so the unit in the name applies.
     if given_cores == 1:
-        unit = other_unit(name, is_large=float(np.nanmax(values)) > MAX_PLAUSIBLE_POD_CORES)
-        if unit and not (is_given or series.attrs.get(STATES_UNIT)):
-            first = values[np.argmax(values > 0)] if (values > 0).any() else 0.0
-            raise InputError(f"load: {name!r} seems to hold {unit}. Pass {_unit_choices(unit, first)}.")
         cores = values * named_cores
     else:
         if named_cores not in (1, given_cores):
@@ -63,54 +59,61 @@ def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: flo
 
 def as_requests_per_s(series: pd.Series, times_ns: Ints, values: Floats) -> Floats | None:
     """Return the samples of a series as requests per second, or None if they are amounts of CPU."""
-    name = _measured_name(series)
-    if series.attrs.get(_IS_IN_CORES) or cores_per_unit(name) != 1 or re.search("(?i)cpu|cores", name):
+    heading, meaning = _telling_heading(series)
+    if meaning is Meaning.CPU:
         return None
-    if _COUNTER_NAME.fullmatch(name):
+    if _COUNTER_NAME.fullmatch(name := _measured_name(series)):
         return _rates(name, times_ns, values)
-    named_s = next((seconds for seconds, pattern in _PERIODS.items() if pattern.search(name)), 1)
+    named_s = next((seconds for seconds, pattern in _PERIODS.items() if pattern.search(heading)), 1)
     return values / float(series.attrs.get(SUMMED_S) or named_s)
 
 
-def _unit_choices(unit: str, value: float) -> str:
-    as_cores = f"cpu_per_unit='1' for {value:g} cores"
-    if unit != "percentages":
-        return f"{as_cores}, or another CPU that 1 stands for"
-    return (
-        f"cpu_per_unit='10m' for {value / 100:g} cores, if 100 % is one core, or {as_cores}. For {value:g} % of a "
-        "request or a machine, pass a hundredth of its CPU"
-    )
+def _telling_heading(series: pd.Series) -> tuple[str, Meaning]:
+    """Return the first text about a series that says what it measures, and its meaning."""
+    headings = list(series.attrs.get(MEASURES, ()))
+    name = "" if series.name is None else _measured_name(series)
+    origin = series.attrs.get("prometheus", {})
+    if COUNTED in headings:
+        return "", Meaning.NOTHING
+    # pandas passes `attrs` on, so a new name such as "cores" shows that the caller has converted the values.
+    if origin.get("by_workload") and may_name_workload(name):
+        headings.append(origin["query"])
+    if not series.attrs.get(NAMES_WORKLOAD):
+        headings.append(name)
+    meanings = ((heading, meaning_of(heading)) for heading in headings)
+    return next((found for found in meanings if found[1] is not Meaning.NOTHING), ("", Meaning.NOTHING))
 
 
-def other_unit(heading: str, *, is_large: bool = False) -> str:
-    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else "".
-
-    `is_large` says that the values are high for cores. An unknown word in parentheses then counts as a unit.
-    """
-    measure = measure_of(heading)
-    word = squash(heading.partition("{")[0])
-    if word.endswith("bytes") or (measure and measure.resource == MEMORY):
-        return "memory"
-    if word.endswith(("%", "percent", "percentage", "pct")) or heading_unit(heading.partition("{")[0], [PERCENT]):
-        return "percentages"
-    is_known = cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU))
-    if not (is_large or re.search("cpu|usage|load|value", word)):
-        heading = heading.replace("[", "(").replace("]", ")")  # After a name, as in "web [prod]", it may be a label.
-    return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
+def _require_cpu(series: pd.Series, values: Floats) -> None:
+    """Raise InputError if a series is described as anything but CPU."""
+    heading, meaning = _telling_heading(series)
+    if meaning is not Meaning.OTHER:
+        return
+    first = values[np.argmax(values > 0)] if (values > 0).any() else 0.0
+    as_given = f"cpu_per_unit='1' for {first * cores_per_unit(_measured_name(series)):g} cores"
+    if heading_unit(heading.partition("{")[0], [PERCENT]):
+        choices = (
+            f"cpu_per_unit='10m' for {first / 100:g} cores, if 100 % is one core, or {as_given}. For {first:g} % of a "
+            "request or a machine, pass a hundredth of its CPU"
+        )
+    else:
+        choices = f"{as_given}, or the CPU that 1 stands for, such as cpu_per_unit='5m' for requests that take 5 ms"
+    problem = f"{heading[:200]!r} does not say that the values are cores"
+    raise InputError(f"load: {problem}. Give the RecordedLoad {choices}.")
 
 
 def _measured_name(series: pd.Series) -> str:
     """Return the name of a series, or that of its stored metric if it is an unchanged result of `query_range`."""
     origin = series.attrs.get("prometheus")
     # pandas passes `attrs` on to derived series, such as a rate that the caller has computed from a counter.
-    is_unchanged = origin and origin["query"] == series.name and origin["sum"] == series.sum()
+    is_unchanged = origin and origin["query"] == series.name and origin.get("sum") == series.sum()
     return str(origin["metric"] if origin and is_unchanged else series.name)
 
 
 def named_as_cores(series: pd.Series) -> pd.Series:
     """Return a series that is already in cores without its name, which may state another unit. A counter keeps it."""
     series = series.rename(series.name if _COUNTER_NAME.fullmatch(str(series.name)) else None)
-    series.attrs[_IS_IN_CORES] = True
+    series.attrs[MEASURES] = ("cores",)
     return series
 
 

@@ -21,7 +21,7 @@ from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS
 from k8slab.simulation.workloads.imported import Imported
-from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.recorded_load import RecordedLoad, loads_of_workloads
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet, as_load
 from k8slab.simulation.workloads.usage import Load
 from k8slab.units import duration_ns, format_duration
@@ -37,7 +37,7 @@ def loads_by_name(loads: LoadsLike | None) -> Mapping[str, Any]:
         return {}
     loads = as_pandas(loads)
     if isinstance(loads, str | os.PathLike) or hasattr(loads, "columns") or _is_query_response(loads):
-        loads = RecordedLoad.by_workload(loads)
+        loads = loads_of_workloads(loads)
     if not isinstance(loads, Mapping):
         raise InputError(f"loads is {describe_type(loads)}; expected a load by workload name, a data frame or a file")
     return loads
@@ -49,7 +49,7 @@ def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, L
     for part, load in _by_workload(loads_by_name(loads), parts, "loads"):
         if not isinstance(part, Deployment | StatefulSet):
             raise InputError(f"loads: {part.name!r} is not a Deployment or a StatefulSet, so its pods share no load")
-        checked[part.name] = as_load(load, f"loads, {part.name!r}")
+        checked[part.name] = as_load(load, f"loads, {part.name!r}", part.name)
     return checked
 
 

@@ -235,7 +235,7 @@ def test_invalid_input_is_rejected(arguments, message):
 
 @pytest.mark.parametrize("carbon", [0.4, {"time": [0, 60], "carbon_intensity": [0.2, 1.1]}])
 def test_kilograms_are_refused(carbon):
-    with pytest.raises(InputError, match=r"Multiply kilograms.*time and gCO2/kWh"):
+    with pytest.raises(InputError, match=r"too low for grams.*'kg/kWh'.*'g/kWh'"):
         Energy(LINEAR, carbon=carbon)
 
 
@@ -351,3 +351,19 @@ def test_node_group_without_a_curve_is_refused_before_the_run():
         simulation("small")
     for name in "large", "extra", "*":
         assert len(simulation("small", name).reporters) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("warmup_s", [120, 300, 420])
+def test_load_of_the_warmup_does_not_count_in_the_step_in_which_it_ends(warmup_s):
+    web = on_a("web", 10, 0)
+    web = dataclasses.replace(web, load=pd.Series([10, 2.5], index=[0, warmup_s]))
+    curve = LINEAR | {"watts_at_25": 200}
+    with warnings.catch_warnings(action="ignore", category=InputWarning):
+        run = run_with(Energy(curve, carbon=500), web, warmup=warmup_s)
+        whole = run_with(Energy(curve, carbon=500), web)
+    # One node is at a quarter of its load, and the other is idle.
+    kwh = (200 + 100) * (7200 - warmup_s) / 3.6e6
+    assert (run.metrics["energy"][0], run.metrics["carbon"][0]) == pytest.approx((kwh, kwh / 2))
+    assert column(run.frames.energy_by_workload, "energy_kwh")["web"] == pytest.approx(kwh * 2 / 3)
+    assert run.frames.power.equals(whole.frames.power)

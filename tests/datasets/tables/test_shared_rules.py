@@ -199,8 +199,8 @@ def test_rows_of_several_metrics_are_refused_until_one_is_selected(read):
 
 
 def test_log_of_requests_is_added_up_and_equal_samples_of_two_sources_are_refused():
-    assert load({"time": [0, 0, 0, 1, 1, 2], "requests": 1}).cpu_milli.tolist() == [3000, 2000, 1000]
-    assert load({"time": [0, 1, 2], "requests": 1}).cpu_milli.tolist() == [1000] * 3
+    assert load({"time": [0, 0, 0, 1, 1, 2], "requests": 1}, cpu_per_unit=1).cpu_milli.tolist() == [3000, 2000, 1000]
+    assert load({"time": [0, 1, 2], "requests": 1}, cpu_per_unit=1).cpu_milli.tolist() == [1000] * 3
     with pytest.raises(InputError, match=r"repeats='sum'.* for 2 at first.*repeats='merge'.* for 1"):
         load({"time": [0, 0, 60, 60], "cpu": 1})
 
@@ -244,8 +244,8 @@ def test_failures_before_the_start_are_skipped_unless_none_remains():
         ListedFailures.from_file(log, start="2026-02-01")
 
 
-def test_table_without_the_argument_units_takes_the_form_of_its_dates_from_the_heading():
+def test_heading_can_state_the_form_of_the_dates():
     times = ["01/02/2026 08:00", "02/02/2026 08:00"]
-    with pytest.raises(InputError, match="the unit dmy in the heading"):
+    with pytest.raises(InputError, match=r"units={'time': 'dmy'}"):
         read_carbon_intensity({"time": times, "carbon_intensity": 300})
     assert read_carbon_intensity({"time (dmy)": times, "carbon_intensity": 300}).frame["time_s"].diff()[1] == 86_400

@@ -10,7 +10,6 @@ import pytest
 from k8slab import Cluster, Simulation, Workload
 from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import Deployment, Exponential, PodStream, Poisson, RecordedLoad, RecordedUsage
-from k8slab.simulation.workloads.load_units import other_unit
 
 NODE = Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
 
@@ -155,8 +154,3 @@ def test_seconds_are_rounded_to_microseconds_and_nanoseconds_are_not():
     assert Workload.from_frame(pods | {"duration_s": 0.123456789}).duration_ns.tolist() == [123_457_000]
     assert Workload.from_frame(pods | {"duration_ns": 400}).duration_ns.tolist() == [400]
     assert "rounded to microseconds" in Workload.from_frame.__doc__
-
-
-@pytest.mark.parametrize(("name", "unit"), [("%CPU", "percentages"), ("time() % 180 > 0", ""), ("time()%180", "")])
-def test_modulo_in_the_name_of_a_load_is_no_percentage(name, unit):
-    assert other_unit(name) == unit

@@ -110,7 +110,7 @@ class TestReading:
             ({"time": [0, 60], "available": [1, 1.5]}, "a whole number of nodes, 0 or more. Round it"),
             ({"time": [0, 60], "available": [1, None]}, "a whole number of nodes"),
             ({"a": json.loads(skypilot([1, -2]))}, "a whole number of nodes"),
-            ({"time": [0, 0], "available": [1, 2]}, "one count for each time"),
+            ({"time": [0, 0], "available": [1, 2]}, "one value for each time"),
             ({"time": [0], "price": [1]}, "expected rows with time, available"),
             ({"a": json.loads(skypilot([1], 0))}, "expected SkyPilot's format"),
             ({"a": json.loads(skypilot([]))}, "has 0 rows"),

@@ -73,7 +73,7 @@ def test_prices_of_other_systems_are_skipped_with_a_notice():
     ("table", "message"),
     [
         (prices((0, -1)), "row 0: price_per_hour is -1"),
-        (prices((0, 1), (0, 2)), "one price for each type, zone and time"),
+        (prices((0, 1), (0, 2)), "one value for each time"),
         (prices((None, 1)), "expected a date"),
         (prices((0, 1), instance_type=""), "the name of an instance type"),
         (prices((0, 1)).drop(columns="time"), "expected rows with time"),

@@ -35,8 +35,9 @@ def long_table(**seconds_by_pod):
     ],
 )
 def test_label_that_returns_is_refused(heading, labels):
+    each = "by_workload.*" if all(labels) else ""  # A workload needs a name.
     table = {"time": range(0, 1800, 300), "cpu": range(1, 7), heading: labels}
-    with pytest.raises(InputError, match=f"(?s)differ in '{heading}'.*where=.*by_workload.*'series': ''"):
+    with pytest.raises(InputError, match=f"(?s)differ in '{heading}'.*where=.*{each}'series': ''"):
         RecordedLoad.from_file(csv(table), column="cpu")
     load = RecordedLoad.from_file(csv(table), column="cpu", columns={"series": ""})
     assert load.cpu_milli.tolist() == [1000, 2000, 3000, 4000, 5000, 6000]
@@ -47,7 +48,7 @@ def test_fractional_amounts_are_no_identifiers():
     table = {"time": [0, 60, 120, 180], "web": [1, 2, 3, 4], "login-id": [0.25, 0.31, 0.25, 0.42]}
     loads = RecordedLoad.by_workload(csv(table))
     assert loads["login-id"].cpu_milli.tolist() == [250, 310, 250, 420]
-    assert RecordedLoad.from_file(csv(table), column="web") == loads["web"]
+    assert RecordedLoad.from_file(csv(table), column="web", cpu_per_unit=1) == loads["web"]
 
 
 @pytest.mark.long
@@ -85,7 +86,7 @@ def test_few_equal_rows_count_once_without_a_warning():
 
 
 def test_repeated_ones_are_refused_because_each_could_be_a_request():
-    table = {"time": [0, 1, 1, 2, 3, 4], "requests": 1}
+    table = {"time": [0, 1, 1, 2, 3, 4], "load": 1}
     with pytest.raises(InputError, match=r"repeats='sum'.*repeats='merge'"):
         RecordedLoad.from_file(csv(table))
     assert RecordedLoad.from_file(csv(table), repeats="merge").cpu_milli.tolist() == [1000] * 5
@@ -200,7 +201,7 @@ def test_rule_for_gaps_applies_between_the_runs_of_a_nightly_job(gaps, core_hour
 
 
 def summed(table, **options):
-    return (RecordedLoad.from_file(csv(table), repeats="sum", **options).cpu_milli / 1000).tolist()
+    return (RecordedLoad.from_file(csv(table), repeats="sum", cpu_per_unit=1, **options).cpu_milli / 1000).tolist()
 
 
 @pytest.mark.long
@@ -230,7 +231,7 @@ def test_values_of_a_log_are_added_up_in_each_second():
 
 def test_workloads_of_a_log_share_their_steps():
     log = {"time": [0.1, 0.2, 1.5, 2.5], "path": [*"aaba"]}
-    loads = RecordedLoad.by_workload(csv(log), columns={"series": "path"}, repeats="sum")
+    loads = RecordedLoad.by_workload(csv(log), columns={"series": "path"}, repeats="sum", cpu_per_unit=1)
     assert {name: load.cpu_milli.tolist() for name, load in loads.items()} == {"a": [2000, 0, 1000], "b": [0, 1000, 0]}
 
 
@@ -268,7 +269,7 @@ def test_range_query_takes_the_options_of_a_table():
 
 def test_selected_counter_remains_a_counter():
     with pytest.warns(InputWarning, match="is a counter"):
-        load = RecordedLoad.from_file(range_query(__name__="requests_total"), where={"job": "api"})
+        load = RecordedLoad.from_file(range_query(__name__="requests_total"), where={"job": "api"}, cpu_per_unit=1)
     assert load.cpu_milli.tolist() == [1000, 2000, 2000]
     with pytest.raises(InputError, match="is a counter"):
         RecordedLoad.by_workload(range_query(__name__="requests_total"), columns={"series": "job"})

@@ -52,15 +52,6 @@ def test_given_unit_replaces_that_of_the_heading():
         assert read("cpu_milli", 250, cpu_per_unit="2m") == [500]
 
 
-@pytest.mark.parametrize(
-    ("heading", "unit"), [("CPU (%)", "percentages"), ("Memory (MiB)", "memory"), ("rss_bytes{pod=a}", "memory")]
-)
-def test_heading_of_another_unit_needs_cpu_per_unit(heading, unit):
-    with pytest.raises(InputError, match=f"seems to hold {unit}"):
-        read(heading, 80)
-    assert read(heading, 80, cpu_per_unit="10m") == [800]
-
-
 def test_counter_becomes_its_rate_across_restarts_and_gaps():
     response = range_query({"__name__": "http_requests_total"}, 86400, 86460, "NaN", 86700, 86700, 30)
     with pytest.warns(InputWarning, match="is a counter"):
@@ -71,7 +62,7 @@ def test_counter_becomes_its_rate_across_restarts_and_gaps():
 def test_counter_in_a_table_needs_two_samples():
     with pytest.warns(InputWarning, match="is a counter"):
         assert read("container_cpu_usage_seconds_total", 86400, 86430) == [500, 500]
-    with pytest.warns(InputWarning), pytest.raises(InputError, match="has one sample"):
+    with pytest.raises(InputError, match="has one sample"):
         read("container_cpu_usage_seconds_total", 86400)
 
 

@@ -149,9 +149,11 @@ def test_unusable_result_is_rejected_with_the_file_name(tmp_path, document, mess
         RecordedLoad.from_json(tmp_path / "load.json")
 
 
-def test_warnings_of_the_server_are_passed_on():
-    with pytest.warns(InputWarning, match="Prometheus warns: partial response"):
-        RecordedLoad.from_json({**response([(0, 1)]), "warnings": ["partial response"]})
+def test_warning_about_the_query_is_passed_on_and_one_of_the_storage_is_an_error():
+    with pytest.warns(InputWarning, match="Prometheus warns: PromQL warning: sort has no effect"):
+        RecordedLoad.from_json({**response([(0, 1)]), "warnings": ["PromQL warning: sort has no effect"]})
+    with pytest.raises(InputError, match="incomplete, because the server warns: remote_read: connection refused"):
+        RecordedLoad.from_json({**response([(0, 1)]), "warnings": ["remote_read: connection refused"]})
 
 
 def simulate(load, until="90m"):

@@ -70,7 +70,7 @@ def test_plain_number_of_ten_times_the_request_warns(source, units, advice):
     [
         ("millicores", "{}", {}, False),
         ("value", "{}", {}, True),
-        ("score", "{}", {}, True),
+        ("score", "{}", {"cpu_per_unit": 1}, True),
         ("requests", "{}", {"cpu_per_unit": "5m"}, True),
         ("rps", "{}", {"cpu_per_unit": "5m"}, False),
         ("requests_per_second", "{}", {"cpu_per_unit": "5m"}, False),
