@@ -56,14 +56,14 @@ def test_gaps_keep_their_place_in_the_range(source):
     query, times = f"(vector(time()) - {START_S}) % 180 > 0", ("2026-01-05T01:00+01:00", "2026-01-05 00:06")
     assert source.query_range(query, *times).fillna(-1).tolist() == [-1, 60, 120, -1, 60, 120, -1]
     with pytest.warns(InputWarning, match="3 gaps without data"):
-        assert RecordedLoad.from_prometheus(source, query, *times).cpu_milli[3] == 120_000
+        assert RecordedLoad.from_prometheus(source, query, *times, cpu_per_unit=1).cpu_milli[3] == 120_000
 
 
 def test_saved_answer_equals_the_query(server, source, tmp_path):
     query = f"60 / (vector(time()) - {START_S + 60}) ^ 2"  # infinite at the second point
     answer = server.request("/api/v1/query_range", query=query, start=START_S, end=START_S + 600, step=60)
     (tmp_path / "load.json").write_bytes(answer)
-    queried = RecordedLoad.from_prometheus(source, query, START_S, START_S + 600, gaps="zero")
+    queried = RecordedLoad.from_prometheus(source, query, START_S, START_S + 600, cpu_per_unit=1, gaps="zero")
     assert RecordedLoad.from_json(tmp_path / "load.json", gaps="zero") == queried
     assert queried.cpu_milli[:3].tolist() == [17, 0, 17]
 
