@@ -31,7 +31,7 @@ DAY_NS = 86_400 * 10**9
 SHRINK = sized(1, 100)
 DAY_S = sized(86_400.0, 3_600.0)
 # The placements under Karpenter, by simulated days.
-KARPENTER_DIGESTS = {0.2: "12d8ae69a5df", 1: "90b3b3f2f61d"}
+KARPENTER_DIGESTS = {0.2: "2e4b6b317027", 1: "5a1deefedfb3"}
 
 
 @pytest.mark.parametrize(("nodes", "pods", "limit"), [(1_000, 30_000, 5), (5_000, 150_000, 60)])

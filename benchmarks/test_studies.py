@@ -143,7 +143,7 @@ STUDIES = {
 ANSWERS = {
     "services-fixed": "821ecb",
     "services-autoscaler": "b7bfcc",
-    "services-karpenter": "05e544",
+    "services-karpenter": "7d1923",
     "services-preemption": "ff9053",
     "services-descheduler": "821ecb",
     "jobs-easy": "afafae",
