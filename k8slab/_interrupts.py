@@ -14,8 +14,9 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
+from queue import Empty, SimpleQueue
 from types import FrameType
-from typing import Final
+from typing import Final, cast
 
 # How long Ctrl-C waits for a clean stop. This leaves a second for the rest of a call.
 GRACE_S: Final = 1.0
@@ -162,8 +163,7 @@ def time_limit(end_s: Callable[[], float]) -> Iterator[None]:
     watcher = threading.Thread(target=watch, daemon=True)
     try:
         try:
-            with suppress(RuntimeError):  # The system cannot start threads.
-                watcher.start()
+            try_to_start(watcher)
             yield
         finally:
             done.set()
@@ -181,25 +181,56 @@ def call_in_thread[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.
     if threading.current_thread() is not threading.main_thread() or is_importing():
         return function(*args, **kwargs)
     results: list[T] = []
-    errors: list[BaseException] = []
-    done = threading.Event()
+    # It gets the call's error, or None. Unlike an event, it is written in C, so Ctrl-C cannot leave it half locked.
+    ended: SimpleQueue[BaseException | None] = SimpleQueue()
+    unclaimed = threading.Lock()
 
-    def call() -> None:
+    def call_once() -> None:
+        if not unclaimed.acquire(blocking=False):
+            return
         try:
             results.append(function(*args, **kwargs))
         except BaseException as error:
-            errors.append(error)
-        done.set()
+            ended.put(error)
+        else:
+            ended.put(None)
 
-    try:
-        threading.Thread(target=copy_context().run, args=[call], name="k8slab-worker-call", daemon=True).start()
-    except RuntimeError:  # The system cannot start threads.
-        return function(*args, **kwargs)
-    while not done.wait(_POLL_S):
-        pass  # A signal does not end a wait on Windows, or if another thread receives it.
-    if errors:
-        raise errors.pop()
+    thread = threading.Thread(target=copy_context().run, args=[call_once], name="k8slab-worker-call", daemon=True)
+    if not try_to_start(thread):
+        call_once()
+    errors: list[BaseException | None] = []
+    while not errors:
+        with suppress(Empty):  # A signal does not end a wait on Windows, or if another thread receives it.
+            errors.append(ended.get(timeout=_POLL_S))
+    if errors[0] is not None:
+        raise cast(BaseException, errors.pop())  # A variable would make a cycle with the traceback.
     return results[0]
+
+
+def try_to_start(thread: threading.Thread) -> bool:
+    """Start a thread, and return False if the system cannot start threads."""
+    try:
+        with unmasking_interrupts():
+            thread.start()
+    except RuntimeError:
+        return False
+    return True
+
+
+@contextmanager
+def unmasking_interrupts() -> Iterator[None]:
+    """Enclose a wait for a `threading.Event`, which `Thread.start` also makes.
+
+    Ctrl-C can arrive just after the wait has released its lock. The event then releases the lock again, and the
+    RuntimeError of that replaces KeyboardInterrupt. This block raises the original exception instead.
+    """
+    handled = sys.exception()
+    try:
+        yield
+    except RuntimeError as error:
+        if error.__context__ is None or error.__context__ is handled:
+            raise
+        raise error.__context__ from None
 
 
 def is_importing() -> bool:

@@ -126,6 +126,63 @@ def test_ctrl_c_ends_the_wait_but_not_the_call():
     assert threads[1:] == ["finished"]
 
 
+@pytest.fixture
+def ctrl_c_inside_start():
+    """Press Ctrl-C just after the wait in `Thread.start` has released its lock, which makes it raise RuntimeError."""
+
+    def on_return(frame, event, argument):
+        if event == "return" and frame.f_code.co_name == "_release_save":
+            sys.setprofile(None)
+            raise KeyboardInterrupt
+
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(10)  # The new thread must not start before that wait.
+    yield lambda: sys.setprofile(on_return)
+    sys.setprofile(None)
+    sys.setswitchinterval(interval)
+
+
+def test_ctrl_c_while_the_thread_starts_is_raised_and_repeats_no_call(ctrl_c_inside_start):
+    threads = []
+    called = threading.Event()
+
+    def library():
+        threads.append(threading.current_thread())
+        called.set()
+
+    ctrl_c_inside_start()
+    with pytest.raises(KeyboardInterrupt):
+        call_in_thread(library)
+    assert called.wait(60)
+    threads[0].join()
+    assert [thread.name for thread in threads] == ["k8slab-worker-call"]
+
+
+def test_ctrl_c_while_a_time_limit_starts_is_raised(ctrl_c_inside_start):
+    ctrl_c_inside_start()
+    with pytest.raises(KeyboardInterrupt), time_limit(lambda: float("inf")):
+        pass
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_call_is_made_once_if_starting_its_thread_fails(has_started, monkeypatch):
+    start = threading.Thread.start
+    calls = []
+
+    def failing(thread):
+        if has_started:
+            start(thread)
+            thread.join()
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", failing)
+    try:
+        raise KeyboardInterrupt
+    except KeyboardInterrupt:  # The work after an earlier Ctrl-C must not take that for a new one.
+        assert call_in_thread(lambda: calls.append(1) or "result") == "result"
+    assert calls == [1]
+
+
 def test_call_during_an_import_stays_in_its_thread(tmp_path, monkeypatch):
     lines = "import threading", "from k8slab._interrupts import *", "thread = call_in_thread(threading.current_thread)"
     (tmp_path / "study.py").write_text("\n".join(lines))

@@ -17,6 +17,7 @@ from typing import Final
 
 lazy from loky import cpu_count
 
+from k8slab._interrupts import try_to_start
 from k8slab.kernels._numba.compiler_process import CompilerProcess
 from k8slab.kernels._numba.specialization import Specialization
 
@@ -77,9 +78,7 @@ class BackgroundCompiler:
             if self._thread is not None or self._attempted.issuperset(self._pending()):
                 return
             self._thread = threading.Thread(target=self._run, name="k8slab-compiler", daemon=True)
-            try:
-                self._thread.start()
-            except RuntimeError:  # The system cannot start threads, so the caller compiles everything.
+            if not try_to_start(self._thread):  # The caller then compiles everything.
                 self._stop.set()
 
     def close(self) -> None:
