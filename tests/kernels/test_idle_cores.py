@@ -7,6 +7,7 @@ import sys
 import time
 
 import pytest
+from loky import cpu_count
 
 from tests.support.paths import ROOT
 
@@ -91,7 +92,7 @@ print(len(usage.signatures), compiled_here(), call() == expected)
     assert output_of(code, tmp_path, cores=1) == ["1", "0", "True"]
 
 
-@pytest.mark.skipif(os.name == "posix" and os.cpu_count() < 2, reason="needs an idle core")
+@pytest.mark.skipif(os.name == "posix" and cpu_count() < 2, reason="needs an idle core")
 def test_busy_process_switches_to_the_kernel_that_a_child_has_compiled(tmp_path):
     code = "wait_for(lambda: usage.signatures, call)\nprint(compiled_here(), call() == expected)"
     assert output_of(code, tmp_path) == ["0", "True"]

@@ -46,6 +46,23 @@ def test_pool_starts_after_the_delay(monkeypatch):
     assert here not in {found[number] for number in (1, 2, 3)}
 
 
+@pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="needs CPU affinity")
+@pytest.mark.parametrize("local", ["threads", "processes"])
+def test_default_workers_are_the_cpus_that_the_process_may_use(local, monkeypatch):
+    def worker(task):
+        time.sleep(0.002)
+        return os.getpid(), threading.get_ident()
+
+    monkeypatch.setattr(os, "cpu_count", lambda: 64)
+    allowed = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {min(allowed)})
+    try:
+        assert len({found for _, found in execute(worker, range(8), local=local)}) == 1
+        assert len({found for _, found in execute(worker, range(8), 2, local="threads")}) == 2
+    finally:
+        os.sched_setaffinity(0, allowed)
+
+
 def test_unpicklable_tasks_run_in_the_calling_process():
     locks = [threading.Lock(), threading.Lock()]
     assert dict(execute(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
