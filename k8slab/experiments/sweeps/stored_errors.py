@@ -3,9 +3,15 @@
 import re
 from functools import cache
 from pathlib import Path, PurePath
-from typing import Final
+from typing import Any, Final
+
+lazy import pandas as pd
+
+from k8slab.experiments.released_inputs import release_of
+from k8slab.experiments.sweeps.grid import ERROR
 
 _PACKAGE: Final = Path(__file__).parents[2]
+_FIRST_CLEAN_RELEASE: Final = (0, 18)
 _HEADING: Final = "Traceback (most recent call last):"
 _FRAME: Final = re.compile(r'^[ |]*  File "(.*)", line \d+, in [\w<>]+$', re.MULTILINE)
 _TYPE: Final = re.compile(r"(\w+)(?:: (.*))?", re.DOTALL)
@@ -32,6 +38,35 @@ def stored_error(error: str, traceback: str) -> tuple[str, str]:
     is_own = is_raised_here and all(_NUMBER.fullmatch(word) or word in _own_words() for word in _WORD.findall(message))
     shown = error if is_own else kind
     return shown, "\n".join([_HEADING, *(frame[0] for frame in frames), shown, ""])
+
+
+def without_old_errors(state: dict[str, Any]) -> dict[str, Any]:
+    """Return the attributes of a loaded or unpickled sweep, with `stored_error` applied if its release lacked that."""
+    if release_of(state) >= _FIRST_CLEAN_RELEASE or state["failures"].empty:
+        return state
+    # The traceback tells whether k8slab has raised an error.
+    tracebacks = dict(zip(state["failures"][ERROR], state["failures"]["traceback"].fillna(""), strict=True))
+
+    def cleaned(name: str, frame: pd.DataFrame) -> pd.DataFrame:
+        frame = frame.copy()
+        if name == "failures" and "traceback" in frame:
+            whole = zip(frame.get(ERROR, ["Error"] * len(frame)), frame["traceback"].fillna(""), strict=True)
+            frame["traceback"] = pd.Series([stored_error(*pair)[1] for pair in whole], frame.index, dtype=object)
+        if ERROR in frame:
+            errors = frame[ERROR].dropna()
+            frame.loc[frame[ERROR].notna(), ERROR] = [
+                stored_error(text, tracebacks.get(text, ""))[0] for text in errors
+            ]
+        return frame
+
+    originals = {name: cleaned(name, state[name]) for name in ("frame", "failures")}
+    # A pickle also has the user's copies of the frames, which may have added columns. See `k8slab._results`.
+    pairs = dict(state.get("_lent") or {})
+    for name in originals.keys() & pairs.keys():
+        original, users_copy = pairs.pop(name)
+        if original is state[name]:
+            pairs[name] = originals[name], cleaned(name, users_copy)
+    return state | originals | {"_lent": pairs}
 
 
 @cache
