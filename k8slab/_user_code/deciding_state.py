@@ -4,9 +4,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from k8slab._user_code.named_values import named_values
+from k8slab._user_code.named_values import hashes_by_label
 from k8slab._user_code.random_use import has_own_generator, may_draw_from_python, random_notice, reachable_functions
-from k8slab._user_code.run_code import content_hash
 from k8slab._user_code.user_values import changeable_values, code_in
 from k8slab.domain.notices import emit_warnings
 from k8slab.units import joined
@@ -26,7 +25,7 @@ class DecidingState:
         self._watches_python = False
         self.has_drawn = False
         self.edited: set[str] = set()
-        self._hashes = _hashes(policy)
+        self._hashes = hashes_by_label(policy)
 
     def watch(self, setting: Any) -> None:
         """Make `observing_draws` apply to the user's code in a policy or a simulation."""
@@ -51,7 +50,7 @@ class DecidingState:
             return ""
         if self.has_drawn or has_own_generator(code):
             return "the run drew random numbers that its seed does not control"
-        present = _hashes(policy)
+        present = hashes_by_label(policy)
         changed = {label for label, digests in present.items() if self._hashes.get(label, digests) != digests}
         changed |= self.edited & present.keys()
         if not changed:  # A value that cycles can end as it began.
@@ -60,10 +59,3 @@ class DecidingState:
             writers = [function for item in (*code, *partners) for function in reachable_functions(item)]
             changed = {name.lstrip(".") for name in written_names(code, writers)}
         return f"a plugin reads {joined(sorted(changed))}, of which the run has no earlier values" if changed else ""
-
-
-def _hashes(policy: Any) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
-    for (_, label), value in named_values(policy).items():
-        found.setdefault(label, []).append(content_hash(value.read_part))
-    return found

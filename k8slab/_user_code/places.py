@@ -19,7 +19,6 @@ from k8slab._user_code.fingerprint import SCALARS, is_pandas
 from k8slab._user_code.source_code import is_user_module, loaded_values
 from k8slab._user_code.user_values import Variable, code_in, is_users, label_of, variables_of
 
-_MAX_PLACES: Final = 200
 _MAX_ITEMS: Final = 64
 _MAX_NUMBERS: Final = 1024
 _Getter = Callable[[Any, Any], Any]
@@ -99,18 +98,15 @@ def is_table(value: Any) -> bool:
 
 
 def _places_of(variables: Iterable[Variable]) -> dict[Place, set[str]]:
-    """Return the places nearest to the code, with their labels. The rows of a table have none."""
-    found: list[tuple[str, _Getter, Any, Any]] = []
+    """Return the places with their labels. The rows of a table have none."""
+    places: dict[Place, set[str]] = {}
     in_tables: set[tuple[str, ...]] = set()
     for variable in sorted(variables, key=lambda variable: len(variable.path)):
         is_in_table = variable.path[:-1] in in_tables
         if is_in_table or (variable.label and is_table(variable.value)):
             in_tables.add(variable.path)
-        if not is_in_table:
-            found += _places_in(variable)
-    places: dict[Place, set[str]] = {}
-    for label, get, holder, key in found[:_MAX_PLACES]:
-        places.setdefault(_PLACES.setdefault((id(holder), key), Place(get, holder, key)), set()).add(label)
+        for label, get, holder, key in () if is_in_table else _places_in(variable):
+            places.setdefault(_PLACES.setdefault((id(holder), key), Place(get, holder, key)), set()).add(label)
     return places
 
 
@@ -134,7 +130,7 @@ def _places_in(variable: Variable) -> Iterator[tuple[str, _Getter, Any, Any]]:
     elif isinstance(value, list | dict | set | deque) and variable.label:
         yield variable.label, _first_items, value, iter
     elif is_module or is_users(value) or isinstance(value, SimpleNamespace):
-        for name in [name for name in getattr(value, "__dict__", ()) if name[:2] != "__"][:_MAX_ITEMS]:
+        for name in [name for name in getattr(value, "__dict__", ()) if name[:2] != "__"]:
             yield f"{value.__name__}.{name}" if is_module else label_of(variable, name), _member, value, name
 
 

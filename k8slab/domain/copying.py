@@ -7,6 +7,8 @@ from itertools import islice
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
+from k8slab.domain.streams import report_copies
+
 
 def without_keys[T](mapping: Mapping[str, T], keys: Container[str]) -> dict[str, T]:
     """Return the entries of a mapping that have none of the keys."""
@@ -23,7 +25,9 @@ def deepcopy_replacing[T](value: T, memo: dict[int, Any]) -> T:
     """
     known = len(memo)
     copied = deepcopy(value, memo)
-    for key, item in list(islice(memo.items(), known, None)):
+    report_copies(memo)
+    # Read from the end, so that the time does not grow with the earlier copies in the memo.
+    for key, item in list(islice(reversed(memo.items()), len(memo) - known)):
         if key != id(memo):  # There, `deepcopy` keeps the originals alive.
             _replace_in(item, memo)
     result: T = _replaced(copied, memo)

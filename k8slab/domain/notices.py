@@ -13,6 +13,8 @@ from k8slab.errors import InputWarning
 # The codes of lines that are no data, and of the way in which a cell was read. These readings need no warning.
 SKIPPED_TEXT: Final = "skipped-text"
 READ_AS: Final = "read-as"
+# A run has continued from a value that another has changed.
+SHARED_VALUES: Final = "shared-values"
 # The files of a trace, which only `FileTransfers` reads.
 UNUSED_FILES: Final = "unused-files"
 

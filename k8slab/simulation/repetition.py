@@ -22,14 +22,14 @@ from k8slab._user_code.private_copies import PrivateCopier, fixed_values, is_lar
 from k8slab._user_code.repeated_code import reconnected
 from k8slab._user_code.separation import copy_without_separating
 from k8slab._user_code.start_state import Restored, StartState, translated
-from k8slab._user_code.user_values import changeable_values, code_in, replace_code, variables_of
+from k8slab._user_code.user_values import code_in, replace_code, variables_of
 from k8slab.errors import StateConflict
 from k8slab.simulation.runtime.settings import RunInputs
 from k8slab.simulation.shared_objects import Turn, hashes_of
 from k8slab.units import joined
 
 # In a run of a sweep: the values that the other runs can reach too, and what must be written back to them at its end.
-_TASK: Final[ContextVar[tuple[dict[int, Any], list[tuple[StartState, set[int]]]] | None]] = ContextVar(
+_TASK: Final[ContextVar[tuple[Mapping[int, Any], list[tuple[StartState, set[int]]]] | None]] = ContextVar(
     "task", default=None
 )
 
@@ -166,11 +166,14 @@ def with_own_objects[Inputs: RunInputs](simulation: Inputs) -> Inputs:
 
 
 @contextmanager
-def undoing_shared_changes(code: Any) -> Iterator[None]:
-    """Enclose one run of a sweep. Afterwards, what controllers have shared with other objects is as `code` had it."""
+def undoing_shared_changes(reachable: Mapping[int, Any]) -> Iterator[None]:
+    """Enclose one run of a sweep. Afterwards, what controllers have shared with other objects is as it was before.
+
+    reachable : the `changeable_values` of the sweep's code
+    """
     changes: list[tuple[StartState, set[int]]] = []
     try:
-        with _TASK.set((changeable_values(code), changes)):
+        with _TASK.set((reachable, changes)):
             yield
     finally:
         for start, keys in reversed(changes):

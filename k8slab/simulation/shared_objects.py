@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import Any, Final, NamedTuple
 
 from k8slab._user_code.run_code import content_hash
-from k8slab._user_code.user_values import variables_of
+from k8slab._user_code.user_values import unsearched_by_label, variables_of
 from k8slab.errors import StateConflict
 
 # By the path of each part of some values, its label and its hash.
@@ -88,8 +88,11 @@ def hashes_of(values: list[Any], *, enters_functions: bool = False) -> Hashes:
     """Return the label and the hash of each part of some values."""
     variables = variables_of(values, enters_functions=enters_functions)
     parts = (item for item in variables if item.path and "__class__" not in item.path)
+    rest = unsearched_by_label(variables)
     return {
-        item.path: (item.label, content_hash(item.value)) for item in parts if not isinstance(item.value, FunctionType)
+        item.path: (item.label, content_hash(item.value, rest.pop(item.label, ())))
+        for item in parts
+        if not isinstance(item.value, FunctionType)
     }
 
 

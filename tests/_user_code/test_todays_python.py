@@ -58,7 +58,7 @@ def test_only_an_edit_of_an_annotated_class_repeats_stored_runs(tmp_path, monkey
         "def trial(size, seed):\n"
         "    print('computed')\n"
         "    return size * Tuning.gain\n"
-        "k8slab.sweep(trial, {'size': [1]}, seeds=[0], workers=1, out='stored', resume=True, progress=False)\n"
+        "k8slab.sweep(trial, {'size': [1]}, seeds=3, workers=1, out='stored', resume=True, progress=False)\n"
     )
     monkeypatch.chdir(tmp_path)
     for name, text in (("first.py", study), ("second.py", study.replace(*edit))):
@@ -66,7 +66,7 @@ def test_only_an_edit_of_an_annotated_class_repeats_stored_runs(tmp_path, monkey
         capsys.readouterr()
         with pytest.warns() if is_repeated and name == "second.py" else monkeypatch.context():
             runpy.run_path(name, run_name="__main__")
-    assert ("computed" in capsys.readouterr().out) == is_repeated
+    assert capsys.readouterr().out.count("computed") == (3 if is_repeated else 1)  # One is the check.
 
 
 HOOKS = """

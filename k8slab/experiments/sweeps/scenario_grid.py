@@ -17,7 +17,7 @@ from k8slab.experiments.runtime.scenario_files import protect_named_files
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.sweeps.fingerprint import Fingerprinter
 from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
-from k8slab.experiments.sweeps.sweep import Plan
+from k8slab.experiments.sweeps.plan import Plan
 from k8slab.simulation.runtime.ineffective import Reasons, refuse_unused, shared_settings
 from k8slab.simulation.runtime.run_length import check_default_length
 from k8slab.validation import error_context
@@ -81,12 +81,14 @@ def scenario_plan(
     with error_context(source):
         refuse_unused(reasons)
     first_seed = scenarios[0].simulation.seed
+    simulations = [scenario.simulation.replaced(seed=0) for scenario in scenarios]
+    lengths = [scenario.until for scenario in scenarios]
     return Plan(
         name=Path(source).name,
         function=_run_scenario,
         grid={key: tuple(labeled) for key, labeled in values.items()},
-        argument_names=("simulation", "until"),
-        arguments=[(scenario.simulation.replaced(seed=0), scenario.until) for scenario in scenarios],
+        values={"simulation": simulations, "until": lengths},
+        arguments=list(zip(simulations, lengths, strict=True)),
         seeds=seed_list(range(first_seed, first_seed + seeds)),
         queue_parameter=queue_parameter(values),
     )

@@ -257,6 +257,16 @@ def steady(free_cpu_milli, score):
     score[:] = free_cpu_milli
 
 @k8slab.score_plugin
+def by_input(rng, score):
+    time.sleep(0.001)
+    score[:] = rng.random(len(score))
+
+@k8slab.score_plugin
+def by_import(free_cpu_milli, score):
+    import random as local
+    score[:] = free_cpu_milli * local.uniform(0, 1)
+
+@k8slab.score_plugin
 def by_module(free_cpu_milli, score):
     score[:] = free_cpu_milli * random.random()
 
@@ -274,8 +284,40 @@ def test_draws_of_a_workers_other_threads_are_not_attributed_to_a_plugin(client)
     try:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            k8slab.compare(*inputs, [code[name] for name in ("steady", "by_module", "by_function")], 2, client=client)
+            names = "steady", "by_input", "by_import", "by_module", "by_function"
+            k8slab.compare(*inputs, [code[name] for name in names], 2, client=client)
     finally:
         client.run(code["stop_drawing"])
     drawing = {str(item.message).split("'")[1] for item in caught if "draws random numbers" in str(item.message)}
-    assert drawing == {"by_module", "by_function"}
+    assert drawing == {"by_import", "by_module", "by_function"}
+
+
+def test_sweep_checks_its_stored_runs_on_the_workers(client, tmp_path):
+    price = tmp_path / "price"
+
+    def bills(value):
+        price.write_text(str(value))
+        options = {"out": tmp_path / "out", "resume": True, "client": client}
+        return (
+            k8slab.sweep(lambda x, seed: x * int(price.read_text()), {"x": [1, 2]}, 2, **options)
+            .frame["value"]
+            .tolist()
+        )
+
+    assert bills(1) == bills(1) == [1, 1, 2, 2]
+    with pytest.warns(k8slab.InputWarning, match="Repeating 4 stored runs"):
+        assert bills(3) == [3, 3, 6, 6]
+
+
+def test_sweep_refuses_an_outside_generator_and_warns_of_a_counter(client):
+    generator, counts = np.random.default_rng(0), [0]
+
+    def counting(seed):
+        counts[0] += 1
+        return counts[0]
+
+    with pytest.raises(InputError, match=r"default_rng\(seed\)"):
+        k8slab.sweep(lambda seed: generator.random(), {}, 4, client=client)
+    with pytest.warns(k8slab.InputWarning, match="counts.*may not be independent"):
+        caveats = [k8slab.sweep(counting, {}, 4, **where).caveats() for where in ({"client": client}, {"workers": 1})]
+    assert caveats[0] == caveats[1] != []

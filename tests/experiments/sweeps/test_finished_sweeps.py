@@ -11,42 +11,45 @@ from k8slab.errors import InputError, Interrupted
 
 
 @pytest.fixture
-def bills(tmp_path):
-    """A function that sets the price in a file, which the sweep's function reads itself, and returns the bills."""
+def calls_of(tmp_path):
+    """A function that makes a sweep with three seeds, and returns the numbers of the calls that gave its rows."""
+    log = tmp_path / "calls"
 
     def trial(nodes, seed):
-        price, stop = json.loads((tmp_path / "price").read_text())
-        if nodes == stop:
+        if seed == json.loads((tmp_path / "stop").read_text()):
             raise KeyboardInterrupt
-        return {"bill": nodes * price}
+        with log.open("a") as file:
+            file.write("x")
+        return {"bill": nodes, "call": log.stat().st_size}
 
-    def sweep(price, stop=None, nodes=(1, 2, 3), **options):
-        (tmp_path / "price").write_text(json.dumps([price, stop]))
-        result = k8slab.sweep(trial, {"nodes": nodes}, 1, out=tmp_path / "out", workers=1, progress=False, **options)
-        return result.to_frame()["bill"].tolist()
+    def sweep(stop=None, seeds=3, **options):
+        (tmp_path / "stop").write_text(json.dumps(stop))
+        out = tmp_path / "out"
+        result = k8slab.sweep(trial, {"nodes": [1]}, seeds, out=out, workers=1, progress=False, **options)
+        return result.to_frame()["call"].tolist()
 
     return sweep
 
 
-def test_finished_sweep_is_repeated_unless_it_is_resumed(bills):
-    assert bills(1) == [1, 2, 3]
-    assert bills(10) == [10, 20, 30]
-    assert bills(100, nodes=(1, 2, 3, 4), resume=True) == [10, 20, 30, 400]
-    assert bills(5) == [5, 10, 15]
+def test_finished_sweep_is_repeated_unless_it_is_resumed(calls_of):
+    assert calls_of() == [1, 2, 3]
+    assert calls_of() == [4, 5, 6]
+    assert calls_of(seeds=4, resume=True) == [4, 5, 6, 9]  # The check makes two calls, because `call` differs.
+    assert calls_of() == [10, 11, 12]
 
 
-def test_interrupted_repetition_keeps_only_its_own_runs(bills):
-    bills(1)
-    for price, stop in (10, 2), (100, 3):
+def test_interrupted_repetition_keeps_only_its_own_runs(calls_of):
+    calls_of()
+    for stop in 1, 2:
         with pytest.raises(Interrupted):
-            bills(price, stop)
-    assert bills(1000) == [10, 200, 3000]
+            calls_of(stop)
+    assert calls_of() == [4, 7, 10]
 
 
-def test_runs_are_kept_if_no_result_was_saved(bills):
+def test_runs_are_kept_if_no_result_was_saved(calls_of):
     with pytest.raises(InputError, match="bil"):
-        bills(1, metric="bil")
-    assert bills(10) == [1, 2, 3]
+        calls_of(metric="bil")
+    assert calls_of() == [1, 2, 3]
 
 
 @pytest.mark.long

@@ -74,11 +74,12 @@ def test_only_new_combinations_and_seeds_are_run(tmp_path):
     calls = []
     first = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1, resume=True)
     again = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1, resume=True)
-    assert len(calls) == 4
+    assert sorted(x for x, _ in calls[4:]) == [1, 2], "only the check is made"
     pd.testing.assert_frame_equal(again.frame, first.frame)
     calls.clear()
     larger = k8slab.sweep(counting(calls), {"x": [3, 2]}, 3, out=tmp_path, workers=1, resume=True)
-    assert sorted(calls) == [(2, 2), (3, 0), (3, 1), (3, 2)]
+    assert calls[0] in [(2, 0), (2, 1)]
+    assert sorted(calls[1:]) == [(2, 2), (3, 0), (3, 1), (3, 2)]
     assert larger.frame["value"].tolist() == [0, 3, 6, 0, 2, 4]
 
 
@@ -227,7 +228,9 @@ def test_killed_sweep_resumes_in_a_new_process(tmp_path):
     with pytest.raises(InputError, match="has not finished"):
         k8slab.load(tmp_path)
     resumed = start("2")
-    assert (resumed.stdout, resumed.stderr) == ("2 1\n1 2\n2 2\n", "")
+    calls = resumed.stdout.splitlines()
+    assert sorted(calls[:2]) in (["1 0", "2 0"], ["1 1", "2 0"]), "the check"
+    assert (calls[2:], resumed.stderr) == (["2 1", "1 2", "2 2"], "")
     assert k8slab.load(tmp_path).frame["value"].tolist() == [155, 156, 157, 160, 161, 162]
 
 

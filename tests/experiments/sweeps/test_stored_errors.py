@@ -2,6 +2,7 @@
 
 import json
 import pickle
+from dataclasses import replace
 
 import pytest
 
@@ -76,3 +77,33 @@ def test_resuming_cleans_the_journal_of_an_earlier_release(tmp_path):
     result = k8slab.sweep(study, {"case": ["fine"]}, seeds=1, workers=1, out=tmp_path, resume=True, progress=False)
     assert result.frame["value"].tolist() == [1]
     assert b"MARKED" not in stored(tmp_path)
+
+
+@pytest.fixture
+def old_sweep(tmp_path):
+    """A sweep as 0.17.0 made it, with whole messages and source lines in its frames."""
+    result, _ = run(["message", "line", "of k8slab"], tmp_path / "new")
+    versions = {**result.versions, "k8slab": "0.17.0"}
+    return replace(result, versions=versions, frame=result.frame, failures=result.failures)
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.InputWarning")
+@pytest.mark.parametrize("route", ["folder", "pickle"])
+def test_errors_of_an_earlier_release_are_cleaned_on_reading(old_sweep, route, tmp_path):
+    old_sweep.frame["twice"] = 2 * old_sweep.frame["value"]
+    old_sweep.save(tmp_path / "old")
+    assert b"MARKED" in stored(tmp_path / "old")
+    loaded = k8slab.load(tmp_path / "old") if route == "folder" else pickle.loads(pickle.dumps(old_sweep))
+    loaded.save(tmp_path / "saved")
+    loaded.to_html(tmp_path / "saved" / "shared.html")
+    assert b"MARKED" not in stored(tmp_path / "saved") + pickle.dumps(loaded) + loaded.text.encode()
+    errors = ["RuntimeError", "ZeroDivisionError", old_sweep.failures["error"].iloc[-1]]
+    assert loaded.failures["error"].tolist() == loaded.frame["error"].dropna().tolist() == errors
+    assert loaded.failures["traceback"].str.contains(", in study").all()
+    assert loaded.frame["twice"].iloc[0] == 2
+
+
+def test_pickle_of_a_new_sweep_keeps_the_messages_in_the_users_frames(tmp_path):
+    result, _ = run(["message"], tmp_path)
+    assert pickle.loads(pickle.dumps(result)).failures["error"].item() == "RuntimeError: MARKED-token"

@@ -238,7 +238,7 @@ expect(k8slab.compare(CLUSTER, PODS, [policy], 1, workers=1).frame.nodes_used.to
 
 
 # %% journal_pattern
-# A stored run is repeated with another pattern or other flags, and only then.
+# A stored run is repeated with another pattern or other flags, and otherwise only as a check.
 import re
 from pathlib import Path
 
@@ -252,8 +252,8 @@ def trial(text, seed):
 allow_warning("pattern")
 got = []
 for pattern in (re.compile("a"), re.compile("b"), re.compile("b", re.I), re.compile("b", re.I)):
-    got += k8slab.sweep(trial, {"text": ["abbB"]}, 1, workers=1, out="o", resume=True).frame.found.tolist()
-expect((got, Path("calls").read_text()), ([1, 2, 3, 3], "xxx"))
+    got += k8slab.sweep(trial, {"text": ["abbB"]}, 2, workers=1, out="o", resume=True).frame.found.tolist()[:1]
+expect((got, len(Path("calls").read_text())), ([1, 2, 3, 3], 2 + 2 + 2 + 1))
 
 
 # %% function_in_a_collection
