@@ -1,4 +1,4 @@
-"""Read the JSON of Prometheus range queries into pandas objects."""
+"""Read the JSON of Prometheus range queries into pandas objects, and that of instant queries into rows."""
 
 import json
 import re
@@ -232,8 +232,28 @@ def _warnings_of(response: Any) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(str, found))) if isinstance(found, list | tuple) else ()
 
 
-def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
-    """Return the series of a response, which is the server's whole answer or already a list of series."""
+def instant_rows(response: Any, origin: str) -> list[dict[str, Any]]:
+    """Return one row for each series of an instant query, with its labels and its "value".
+
+    >>> instant_rows([{"metric": {"pod": "a"}, "value": [60, "1.5"]}], "x")
+    [{'pod': 'a', 'value': 1.5}]
+    """
+    _check_status(response, origin)
+    data = response.get("data") if isinstance(response, Mapping) else None
+    result = data.get("result") if isinstance(data, Mapping) else response
+    if not isinstance(result, list) or not all(map(_is_instant_series, result)):
+        raise InputError(f"{origin}: this is not the result of an instant query; expected the JSON of /api/v1/query")
+    if not result:
+        raise InputError(f"{origin}: {_EMPTY}")
+    return [{**series["metric"], "value": _parse_sample(series["value"], origin)[1]} for series in result]
+
+
+def _is_instant_series(series: Any) -> bool:
+    return isinstance(series, Mapping) and isinstance(series.get("metric"), Mapping) and "value" in series
+
+
+def _check_status(response: Any, origin: str) -> None:
+    """Repeat the server's warnings, and raise InputError if the query failed."""
     for text in _warnings_of(response):
         # The warnings about the query itself have this prefix. The others come from storage that has failed.
         if not text.startswith("PromQL"):
@@ -248,6 +268,12 @@ def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
             raise InputError(f"{origin}: the query failed: {reason}")
         if response.get("isPartial"):  # VictoriaMetrics
             raise InputError(f"{origin}: the reply is incomplete (isPartial). Query again when all storage is up.")
+
+
+def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
+    """Return the series of a response, which is the server's whole answer or already a list of series."""
+    _check_status(response, origin)
+    if isinstance(response, Mapping):
         data = response.get("data", response)
         kind = data.get("resultType") if isinstance(data, Mapping) else None
         if kind in ("vector", "scalar", "string"):

@@ -1,6 +1,6 @@
 """Users' requests through a graph of services, and their coupling with the cluster.
 
-    settings    : `CallGraph`, which holds and checks the user's arguments. `rates` reads its rates
+    settings    : `CallGraph`, which holds and checks the user's arguments. `rates` and `replies` read some of them
     topology    : the services, the routes between them and the kinds of request, as numbers
     workloads   : the workloads and the zones that a graph names, and what it does not combine with
     engine      : the arrays of `kernels/call_graph/`, which simulates the calls

@@ -4,12 +4,13 @@ from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
-from k8slab.datasets.tables.calls import read_calls, read_round_trips
+from k8slab.datasets.tables.calls import read_round_trips
 from k8slab.datasets.tables.measures import CheckedTable, TableSource
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.call_graph.rates import RateLike, checked_rate
+from k8slab.simulation.call_graph.replies import read_calls_or_reply
 from k8slab.simulation.call_graph.topology import SERVICE_DEFAULTS, topology_of
 from k8slab.simulation.distributions import Duration
 
@@ -23,8 +24,8 @@ class CallGraph:
     A call first computes on a replica of its service. It then makes its own calls, and replies when they have replied.
     The CPU time of the calls is the CPU usage of the pods. Pass the graph to ``Simulation(call_graph=...)``.
 
-    Each argument from `cpu_time` to `max_in_flight`, apart from `rate` and `goal`, is one value for all services, or a
-    mapping by the name of the called service. The values of the entry service apply to the users' requests.
+    `cpu_time`, `timeout`, `retries`, `threads`, `sigma`, `balancer` and `max_in_flight` take one value for all
+    services, or a mapping by the name of the called service. Users call the entry service, so its values apply to them.
 
     Parameters
     ----------
@@ -38,6 +39,10 @@ class CallGraph:
         - `parallel`: whether the calls start together, also with those of adjacent parallel rows.
         - `kind`: the kind of request to which the row belongs. Each kind has its own entry.
         - `cpu_time`: the CPU time of these calls, in place of that of their destination.
+        - `total`: in place of `per_request`, all such calls of a period. A row without a source then gives the number
+          of the users' requests.
+
+        A reply of Jaeger's ``/api/dependencies``, or of an instant query of Istio's metrics, is a table of totals.
     cpu_time : str, float or mapping
         The mean CPU time of one call, such as "8ms", or in seconds.
     rate : float, pandas.Series, RecordedLoad, path or mapping
@@ -67,7 +72,7 @@ class CallGraph:
     Raises
     ------
     InputError
-        If an argument is invalid, or the calls form a cycle. `Simulation` raises it if a service is no workload.
+        If an argument is invalid, or the calls form a cycle. `Simulation` raises it if a service has no workload.
 
     Examples
     --------
@@ -94,7 +99,7 @@ class CallGraph:
 
     def __post_init__(self) -> None:
         checked: dict[str, Any] = {}
-        for argument, read in (("calls", read_calls), ("round_trips", read_round_trips)):
+        for argument, read in (("calls", read_calls_or_reply), ("round_trips", read_round_trips)):
             if not isinstance(table := getattr(self, argument), CheckedTable | None):
                 checked[argument] = read(table)
         for argument in ("cpu_time", "goal", *SERVICE_DEFAULTS):

@@ -175,7 +175,8 @@ def _rows_by_source(rows: Sequence[_Row]) -> dict[str, list[_Row]]:
     if len(entries) > 1:
         raise InputError(
             f"CallGraph: {subject} have several entries, {listed(map(repr, entries))}; expected one service that only "
-            "the users call. Check the names, or give each entry its own rows with a column kind"
+            "the users call. Check the names, remove the rows of the other entries, or give each entry its own rows "
+            "with a column kind"
         )
     if uncalled:
         by_source[USERS] = [_Row(rows[0].kind, USERS, uncalled[0])]
