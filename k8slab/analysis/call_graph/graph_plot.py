@@ -1,12 +1,15 @@
 """The picture of the services and their calls. Each service stands to the right of all its callers."""
 
 from collections import defaultdict
+from functools import partial
 from graphlib import TopologicalSorter
 from statistics import fmean
 from typing import Any, Final
 
 from matplotlib.axes import Axes
+from matplotlib.backend_bases import RendererBase
 from matplotlib.text import Text
+from matplotlib.transforms import Bbox
 
 from k8slab.analysis import style
 from k8slab.analysis.call_graph.summary import CallSummary
@@ -20,7 +23,9 @@ type Point = tuple[float, float]
 
 _MAX_SERVICES: Final = 24
 _MAX_NAME_CHARACTERS: Final = 24
-_COLUMN_INCHES: Final = 2.0
+# A column has room for the longest line of a box, and for the arrows to the next column.
+_CHARACTER_INCHES: Final = 0.065
+_ARROW_INCHES: Final = 1.1
 _ROW_INCHES: Final = 0.75
 # The label of an arrow stands at this share of its way. Near the caller, the labels of its arrows would overlap.
 _LABEL_POSITION: Final = 0.55
@@ -39,17 +44,23 @@ def call_graph(run: RunRecord, ax: Axes | None = None) -> Axes:
     column_count = int(max(x for x, _ in places.values())) + 1
     top = min(y for _, y in places.values()) - 0.5
     bottom = max(y for _, y in places.values()) + 0.5
-    ax = style.new_axes(ax, max(_COLUMN_INCHES * column_count, 7.0), 1.5 + _ROW_INCHES * (bottom - top))
+    namespace = _shared_namespace(list(services))
+    labels = {name: _label(name.removeprefix(f"{namespace}/"), service) for name, service in services.items()}
+    longest_line = max(len(line) for label in labels.values() for line in label.splitlines())
+    column_inches = _ARROW_INCHES + _CHARACTER_INCHES * longest_line
+    ax = style.new_axes(ax, max(column_inches * column_count, 7.0), 1.5 + _ROW_INCHES * (bottom - top))
     ax.set(xlim=(-0.25, column_count - 0.55), ylim=(bottom, top), xticks=[], yticks=[])
 
     boxes = {USERS: _draw_box(ax, "users", places[USERS], is_marked=False)}
-    for name, service in services.items():
-        boxes[name] = _draw_box(ax, _label(service), places[name], is_marked=name == summary.bottleneck)
+    for name, label in labels.items():
+        boxes[name] = _draw_box(ax, label, places[name], is_marked=name == summary.bottleneck)
     highest_rate = max((call["calls_per_s"] for call in calls), default=0) or 1
     for call in calls:
         _draw_call(ax, boxes[call["source"]], boxes[call["destination"]], call["calls_per_s"], highest_rate)
 
     note = f"{run_caption(run)} The response time of a service includes its own calls."
+    if namespace:
+        note += f" The namespace is {namespace}."
     if len(services) < len(summary.services):
         note += f" Shown are {len(services)} of {len(summary.services):,} services."
     style.finish(ax, "Services and calls per second", "", "", note=note, grid="none")
@@ -120,12 +131,24 @@ def _off_long_arrows(places: dict[str, Point], callers: dict[str, list[str]]) ->
     return spread
 
 
-def _label(service: dict[str, Any]) -> str:
-    workload = service["workload"]
-    lines = [workload if len(workload) <= _MAX_NAME_CHARACTERS else f"…{workload[1 - _MAX_NAME_CHARACTERS :]}"]
+def _shared_namespace(names: list[str]) -> str:
+    """Return the namespace with which all names begin, or ""."""
+    namespaces = {name.rpartition("/")[0] for name in names}
+    return namespaces.pop() if len(namespaces) == 1 else ""
+
+
+def _name_lines(name: str) -> list[str]:
+    """Put the namespace of a long name on its own line, and shorten a line that is still too long in its middle."""
+    lines = [name] if len(name) <= _MAX_NAME_CHARACTERS else name.replace("/", "/\n", 1).splitlines()
+    half = _MAX_NAME_CHARACTERS // 2
+    return [line if len(line) <= _MAX_NAME_CHARACTERS else f"{line[: half - 1]}…{line[-half:]}" for line in lines]
+
+
+def _label(name: str, service: dict[str, Any]) -> str:
+    lines = _name_lines(name)
     if service["mean_ms"] is None:
-        return f"{lines[0]}\nno call finished"
-    lines += [f"{name} {format_metric(service[f'{name}_ms'], 'ms')}" for name in ("mean", "p99")]
+        return "\n".join([*lines, "no call finished"])
+    lines += [f"{time} {format_metric(service[f'{time}_ms'], 'ms')}" for time in ("mean", "p99")]
     if service["failed_percent"]:
         lines.append(f"{format_metric(service['failed_percent'], 'percent')} failed")
     return "\n".join(lines)
@@ -156,8 +179,22 @@ def _draw_call(ax: Axes, source: Text, destination: Text, calls_per_s: float, hi
         "shrinkB": 4,
     }
     ax.annotate("", (0, 0.5), (1, 0.5), xycoords=destination, textcoords=source, arrowprops=arrow, zorder=1)
-    (start_x, start_y), (end_x, end_y) = source.get_position(), destination.get_position()
-    place = start_x + _LABEL_POSITION * (end_x - start_x), start_y + _LABEL_POSITION * (end_y - start_y)
     label = f"{calls_per_s:,.0f}" if calls_per_s >= 10 else f"{calls_per_s:.2g}"
     background = {"color": style.theme().background, "pad": 1, "linewidth": 0}
-    ax.text(*place, label, ha="center", va="center", size=style.points(7.5), color=style.color(0), bbox=background)
+    ax.annotate(
+        label,
+        (_LABEL_POSITION, _LABEL_POSITION),
+        xycoords=partial(_span_of_arrow, source, destination),
+        ha="center",
+        va="center",
+        size=style.points(7.5),
+        color=style.color(0),
+        bbox=background,
+    )
+
+
+def _span_of_arrow(source: Text, destination: Text, renderer: RendererBase) -> Bbox:
+    """Return the rectangle whose diagonal is the arrow. The sizes of the boxes are known only when they are drawn."""
+    start = source.get_window_extent(renderer)
+    end = destination.get_window_extent(renderer)
+    return Bbox.from_extents(start.x1, fmean(start.intervaly), end.x0, fmean(end.intervaly))

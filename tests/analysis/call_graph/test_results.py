@@ -97,6 +97,32 @@ def test_plot_of_many_services_shows_the_slowest():
     assert sum("mean" in text.get_text() for text in run.plot.call_graph().texts) == 24
 
 
+@pytest.mark.parametrize(
+    ("names", "shown"),
+    [
+        (["default/web", "default/productcatalogservice"], ["web", "productcatalogservice"]),
+        (["shop/web", "default/productcatalogservice"], ["shop/web", "default/\nproductcatalogservice"]),
+        (["web", "recommendation-service-of-the-shop-v2"], ["web", "recommendat…-the-shop-v2"]),
+    ],
+)
+def test_plot_keeps_long_names_readable(names, shown):
+    run = simulate(graph({"source": names[:1], "destination": names[1:]}, rate=1), [service(name) for name in names])
+    labels = [text.get_text() for text in run.plot.call_graph().texts]
+    assert [label.partition("\nmean")[0] for label in labels if "\nmean" in label] == shown
+
+
+def test_explanation_of_a_service_describes_its_calls():
+    rate = pd.Series([1, 0], index=[0, 60])
+    call_graph = graph(WEB_CALLS_DB, cpu_time={"web": "1ms", "db": "3ms"}, rate=rate)
+    run = simulate(call_graph, [service("web"), service("db"), service("other")])
+    assert "calls took 3ms on average, with a p99 of 3ms, and none failed. It was the bottleneck" in str(
+        run.explain("db")
+    )
+    assert "bottleneck" not in str(run.explain("web"))
+    assert "From 1m 30s to 1m 45s, it got 0 calls, and then held 0. No call finished." in str(run.explain("db", at=100))
+    assert "call" not in str(run.explain("other"))
+
+
 def test_run_without_a_graph_has_neither_its_results_nor_its_plots():
     run = simulate(None)
     assert "end_to_end" not in run.frames
