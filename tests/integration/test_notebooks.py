@@ -28,6 +28,7 @@ recovery_s = incident.recoveries.set_index("workload")["recovery_s"]
 assert nodes_used["first-fit+fullest"] < nodes_used["kube-default"]
 assert nodes_used["first-fit+fullest"] >= nodes_used["best-fit"]
 assert recovery_s["shop"] - recovery_s["api"] == 240
+assert burst.frames.end_to_end.query("missed_percent > 0")["start_s"].tolist() == list(range(120, 210, 15))
 assert service.frames.replicas["ready"].tolist()[-4:] == [142, 128, 128, 150]
 assert service.get_cluster_stats()["ready_nodes"] == 20
 """
