@@ -10,12 +10,7 @@ from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.column_units import heading_unit
 from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import Layout, squash
-from k8slab.datasets.tables.measures import (
-    CheckedTable,
-    TableSource,
-)
-from k8slab.datasets.tables.measures import _finished as checked_table
-from k8slab.datasets.tables.measures import _names as required_names
+from k8slab.datasets.tables.measures import CheckedTable, TableSource, checked_table, required_names
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import TIME_UNITS, check_seconds, read_durations
 from k8slab.domain.arrays import Mask

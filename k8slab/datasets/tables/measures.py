@@ -150,7 +150,7 @@ def read_power_curves(source: TableSource | CheckedTable, mapping: ColumnMapping
         return _as_read(source, mapping)
     table = _open(source, _POWER, "the power table", mapping)
     table.require("node_type", "idle_watts", "max_watts")
-    frame = pd.DataFrame({"node_type": _names(table, "node_type")})
+    frame = pd.DataFrame({"node_type": required_names(table, "node_type")})
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS, EMPTY_COLUMN):
         if column in table.headings:
             frame[column] = _amounts(table, column, "watts, 0 or more", _POWER_UNITS, _watts)
@@ -160,7 +160,7 @@ def read_power_curves(source: TableSource | CheckedTable, mapping: ColumnMapping
     _check_curve_ends(table, frame, "idle_watts", "max_watts")
     _check_curve_ends(table, frame, *GPU_COLUMNS, may_be_empty=True)
     table.cells("node_type").reject(frame["node_type"].duplicated().to_numpy(), "one row for each node type")
-    return _finished(table, frame, "Power is read from idle_watts, max_watts and columns such as watts_at_50.")
+    return checked_table(table, frame, "Power is read from idle_watts, max_watts and columns such as watts_at_50.")
 
 
 def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *, may_be_empty: bool = False) -> None:
@@ -185,7 +185,7 @@ def read_carbon_intensity(source: TableSource | CheckedTable, mapping: ColumnMap
     table = _open(source, _CARBON, "the carbon intensity", mapping)
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column, *table.headings.keys() & {"zone"})
-    zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
+    zones = required_names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
     series = pd.factorize(np.array(zones), sort=True)[0]
     times = table.sample_times(series)
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more", _CARBON_UNITS)
@@ -200,7 +200,7 @@ def read_carbon_intensity(source: TableSource | CheckedTable, mapping: ColumnMap
         {"zone": zones, "time_s": times.seconds[0], "is_date": times.are_dates, "grams_per_kwh": grams}
     )
     frame = frame.iloc[holding_rows(table, series, times.seconds[0], table.cells(column), grams)].reset_index(drop=True)
-    return _finished(table, frame, f"The intensity is read from {table.headings[column]}.")
+    return checked_table(table, frame, f"The intensity is read from {table.headings[column]}.")
 
 
 def read_traffic(source: TableSource | CheckedTable, mapping: ColumnMapping = UNMAPPED) -> CheckedTable:
@@ -209,15 +209,17 @@ def read_traffic(source: TableSource | CheckedTable, mapping: ColumnMapping = UN
         return _as_read(source, mapping)
     table = _open(source, _TRAFFIC, "the traffic table", mapping)
     table.require("source", "destination", "bytes_per_second")
-    frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})
+    frame = pd.DataFrame({end: required_names(table, end) for end in ("source", "destination")})
     for end in ("source", "destination"):
         if f"{end}_namespace" in table.headings:
-            frame[end] = pd.Series(_names(table, f"{end}_namespace")) + "/" + frame[end]
+            frame[end] = pd.Series(required_names(table, f"{end}_namespace")) + "/" + frame[end]
     table.cells("destination").reject(frame.duplicated().to_numpy(), "one row for each source and destination")
     expected = "a rate of 0 or more, such as 5000, 5 kB/s or 40 kbit/s"
     frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _TRAFFIC_UNITS, _bytes_per_second)
     table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
-    return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
+    return checked_table(
+        table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second."
+    )
 
 
 def _as_read(table: CheckedTable, mapping: ColumnMapping) -> CheckedTable:
@@ -253,13 +255,15 @@ def _unit_size(table: Table, column: str, units: _Units) -> float | None:
     return size
 
 
-def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
+def checked_table(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
+    """Return the rows that were read, and warn of the columns that were not. `remedy` ends that warning."""
     table.report_unused((), remedy)
     emit_warnings(table.notices)
     return CheckedTable(frame, tuple(table.notices))
 
 
-def _names(table: Table, column: str) -> list[str]:
+def required_names(table: Table, column: str) -> list[str]:
+    """Return a column of names. Raises InputError for an empty cell."""
     names = table.texts(column)
     table.cells(column).reject(np.array(names) == "", "a name")
     return names
