@@ -43,10 +43,10 @@ class Shuffler:
             actions.resize(pod.name, {"cpu": pick(["250m", "500m"])}, {"cpu": pick([1, 2])})
 
 
-def assert_readings_equal_frame(run):
-    readings = run.controllers["Reader"].readings
+def assert_readings_equal_frame(run, reader="Reader", frame_name="response_time"):
+    readings = run.controllers[reader].readings
     assert readings
-    frame = run.frames.response_time.set_index("end_s").loc[[item.end_s for item in readings]]
+    frame = run.frames[frame_name].set_index("end_s").loc[[item.end_s for item in readings]]
     requests = [item.requests_per_s * (item.end_s - item.start_s) for item in readings]
     np.testing.assert_allclose(requests, frame["requests"], rtol=1e-9)
     for name in COLUMNS:

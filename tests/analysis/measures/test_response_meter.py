@@ -81,6 +81,25 @@ def test_readings_equal_the_frame_under_moves_and_resizes(case, period):
 
 
 @slow
+def test_workloads_that_share_a_meter_keep_their_own_readings():
+    # "a" and "b" are solved together. "c" has another server, and "d" another step.
+    settings = {"a": {}, "b": {"goal": "60ms"}, "c": {"cpu_time": "30ms"}, "d": {"step": "20s"}}
+    deployments, reporters, readers = [], [], []
+    for index, (name, changes) in enumerate(settings.items()):
+        load = pd.Series(np.roll([1, 2.4, 1.5, 0.5], index), index=range(0, 480, 120))
+        deployments.append(sim.Deployment(name, {"cpu": 0.5}, replicas=2, load=load))
+        arguments = {"cpu_time": "20ms", "goal": "200ms", "threads": 1, "name": f"{name}_response_time"} | changes
+        reporters.append(ResponseTime(name, **arguments))
+        readers.append(Reader(name, period=15 + 20 * index))
+        readers[-1].name = name
+    controllers = [*readers, Shuffler(list(settings), 0)]
+    faults = [sim.PodCrashes(mtbf="4m")]
+    run = k8slab.Simulation(NODES, deployments, reporters=reporters, controllers=controllers, faults=faults).run("8m")
+    for name in settings:
+        assert_readings_equal_frame(run, name, f"{name}_response_time")
+
+
+@slow
 def test_limit_counts_only_from_its_resize_on():
     run = service(replicas=1, load=0.5, threads=None, controllers=[Reader()]).start("2m")
     run.advance("1m")
