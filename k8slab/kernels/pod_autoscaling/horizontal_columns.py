@@ -216,6 +216,28 @@ class HpaHistory(NamedTuple):
     steps_at: Ints
 
 
+class SyncLog(NamedTuple):
+    """A row for each of several consecutive syncs.
+
+    seen, proposed, proposed_ns, at : the columns of `HpaHistory` before the sync
+    ready                           : int64[n, H]  the ready replicas
+    proposal, usage, utilization    : int64[n, M]  the columns of the sync's `HpaVerdict`
+    """
+
+    seen: Mask
+    proposed: Ints
+    proposed_ns: Ints
+    at: Ints
+    ready: Ints
+    proposal: Ints
+    usage: Ints
+    utilization: Ints
+
+    def history_before(self, sync: int) -> tuple[Mask, Ints, Ints, Ints]:
+        """Return the checkpoint that undoes a sync and all later ones."""
+        return self.seen[sync], self.proposed[sync], self.proposed_ns[sync], self.at[sync]
+
+
 class HpaVerdict(NamedTuple):
     """The result of one sync.
 
