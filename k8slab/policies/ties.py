@@ -2,6 +2,9 @@
 
 from typing import Literal
 
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.errors import UnknownName
 
 Ties = Literal["lowest", "random"]
@@ -23,6 +26,14 @@ def draw01(seed: int, pod_row: int) -> float:
     """
     golden = 0x9E3779B97F4A7C15
     return float(_mix((_mix((seed + golden) % _WORD) + golden * (pod_row + 1)) % _WORD) >> 11) * 2.0**-53
+
+
+def best_node(total: Floats, feasible: Mask, seed: int, pod_row: int, ties: Ties) -> int:
+    """Return the feasible node with the highest total score, or -1 if none is feasible."""
+    if not feasible.any():
+        return -1
+    best = np.flatnonzero(feasible & (total == total[feasible].max()))
+    return int(best[int(draw01(seed, pod_row) * len(best)) if ties == "random" else 0])
 
 
 def check_ties(ties: str) -> Ties:
