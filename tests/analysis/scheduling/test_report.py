@@ -231,11 +231,12 @@ def test_openb_report_shows_the_loader_and_citation() -> None:
 @pytest.mark.long
 def test_allocation_panels_are_sorted_by_final_allocation(comparison: Comparison) -> None:
     figure = Figure(layout="constrained")
-    allocation_panels(comparison, figure.subplots())
+    worst, *_, best = reversed(comparison.ranked())
+    allocation_panels(comparison, [worst, best], figure.subplots())
     shown = [ax for ax in figure.axes if ax.get_title(loc="left")]
     column = f"{comparison.dominant}_allocated_percent"
     last = comparison.curves.groupby(["policy", "seed"])[column].last().groupby("policy").mean()
-    assert [ax.get_title(loc="left") for ax in shown] == list(last.sort_values(ascending=False).index)
+    assert [ax.get_title(loc="left") for ax in shown] == list(last[[worst, best]].sort_values(ascending=False).index)
     for ax in shown:
         drawn = ax.get_lines()[-1]
         assert drawn.get_ydata()[-1] == pytest.approx(last[ax.get_title(loc="left")])

@@ -1,5 +1,6 @@
 """Plots of a comparison."""
 
+from collections.abc import Collection
 from typing import Any, Final
 
 import numpy as np
@@ -19,7 +20,6 @@ lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _ALLOCATED: Final = "_allocated_percent"
 _ARRIVED: Final = "Arrived demand (% of allocatable)"
-_PANELS: Final = 4  # per row
 
 
 def allocation_curve(
@@ -75,8 +75,8 @@ def allocation_curve(
     return style.finish(ax, title, _ARRIVED, style.sentence(y), note=note)
 
 
-def allocation_panels(comparison: Comparison, ax: Axes) -> None:
-    """Plot `allocation_curve` with one panel per policy and the other policies in gray.
+def allocation_panels(comparison: Comparison, policies: Collection[str], ax: Axes) -> None:
+    """Plot `allocation_curve` with one panel for each of `policies`, and all other policies in gray.
 
     The panels replace `ax`, and are sorted by final allocation, highest first.
     """
@@ -88,9 +88,8 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
     figure = ax.figure
     name = style.resource_name(comparison.dominant)
     ax.remove()
-    rows = -(-len(order) // _PANELS)  # rounded up
-    panels = figure.subplots(rows, _PANELS, sharex=True, sharey=True, squeeze=False)
-    for panel, policy in zip(panels.flat, order, strict=False):
+    panels = figure.subplots(1, len(policies), sharex=True, sharey=True, squeeze=False)
+    for panel, policy in zip(panels.flat, order[order.isin(policies)], strict=True):
         for other in order:
             panel.plot(runs.loc[other].index, runs.loc[other]["mean"], color=style.theme().spine, linewidth=0.8)
         curve = runs.loc[policy]
@@ -99,8 +98,6 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
         panel.plot(curve.index, curve["mean"], color=style.color(0), linewidth=2.0)
         style.finish(panel, policy, "", "", note=f"final: {curve['mean'].iloc[-1]:.1f} %")
         panel.title.set_fontsize(10)
-    for panel in panels.flat[len(order) :]:
-        panel.set_axis_off()
     figure.supxlabel(_ARRIVED, fontsize=style.points(10), color=style.theme().ink)
     y = style.sentence(f"{name} allocated (% of allocatable)")
     style.show_literally(figure.supylabel(y, fontsize=style.points(10), color=style.theme().ink))
@@ -114,11 +111,12 @@ def _draw_diagonal(ax: Axes, arrived: pd.Index, initial: float) -> list[Any]:
     return [ax.add_line(line) if placed.max() <= 100 else ax.add_artist(line)]
 
 
-def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
+def unscheduled_demand(comparison: Comparison, policies: Collection[str], ax: Axes) -> None:
     """Plot arrived minus allocated demand: the gap below the diagonal of `allocation_curve`."""
     column = percent_column(comparison.dominant, "allocated")
     lines = []
-    for position, (policy, runs) in enumerate(comparison.built_curves.groupby("policy", sort=False)):
+    curves = comparison.built_curves
+    for position, (policy, runs) in enumerate(curves[curves["policy"].isin(policies)].groupby("policy", sort=False)):
         initial = runs.groupby("seed")[column].transform("first")
         gap = runs["arrived_percent"] - (runs[column] - initial)
         mean = gap.groupby(runs["arrived_percent"]).mean()

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from k8slab.analysis import style
-from k8slab.analysis.reports.page import Draw, embed_plot, folded, section
+from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.experiments.scheduling.output.comparison_plots import (
     allocation_curve,
     allocation_panels,
@@ -19,6 +19,9 @@ from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import joined
 lazy from k8slab.experiments.scheduling.comparison import Comparison
 lazy from k8slab.experiments.scheduling.placement import Placement
+
+# More curves than this overlap, so the report shows only some policies, each in a panel of its own.
+_MAX_CURVES: Final = 4
 
 
 def lead_figure(comparison: Comparison) -> dict[str, str]:
@@ -54,20 +57,22 @@ def _arrivals(comparison: Comparison) -> dict[str, Any]:
         "diagonal while it places every pod, and falls below it when pods become unschedulable. Bands show the range "
         "over the seeds."
     )
-    figures = [
-        embed_plot(*_allocation(comparison), f"{name} allocated by each policy against arrived demand"),
-        embed_plot(partial(unscheduled_demand, comparison), 4.6, f"Unscheduled {name} demand by policy"),
-    ]
-    return section("Allocation as pods arrive", text, figures=figures)
-
-
-def _allocation(comparison: Comparison) -> tuple[Draw, float]:
-    """The allocation plot and its height. More than four curves overlap, so each gets its own panel."""
-    count = len(comparison.policies)
-    if count <= 4:
-        return lambda ax: allocation_curve(comparison, comparison.dominant, ax=ax), 4.6
-    # The panels are four to a row, and `-(-a // b)` divides and rounds up.
-    return partial(allocation_panels, comparison), 0.6 + 2.3 * -(-count // 4)
+    shown = comparison.ranked()
+    subject = f"{name} allocated by each policy against arrived demand"
+    if len(shown) <= _MAX_CURVES:
+        allocation = embed_plot(lambda ax: allocation_curve(comparison, comparison.dominant, ax=ax), 4.6, subject)
+    else:
+        featured = {*shown[:2], comparison.baseline, shown[-1]}
+        shown = [policy for policy in shown if policy in featured]
+        allocation = embed_plot(partial(allocation_panels, comparison, shown), 3.2, subject)
+        text += (
+            " The figures show the two best policies, the baseline and the worst policy. The gray lines are the "
+            "others. In Python, plot.allocation() shows all policies."
+        )
+    unscheduled = embed_plot(
+        partial(unscheduled_demand, comparison, shown), 4.6, f"Unscheduled {name} demand by policy"
+    )
+    return section("Allocation as pods arrive", text, figures=[allocation, unscheduled])
 
 
 def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
