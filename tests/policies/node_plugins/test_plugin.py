@@ -3,6 +3,8 @@
 import inspect
 import math
 import pickle
+import subprocess
+import sys
 from functools import partial
 from types import SimpleNamespace
 
@@ -191,6 +193,36 @@ def test_compile_error_shows_the_line():
 
     with pytest.raises(PluginError, match=r"(?s)cannot compile plugin 'broken'.*SimpleNamespace\(value=free\)"):
         raw_scores(broken)
+
+
+def _misspelled_variable(node, pod):
+    memory = node.free_memory_bytes
+    return memory - memroy  # noqa: F821
+
+
+def _misspelled_function(node, pod):
+    memory = node.free_memory_bytes
+    return np.abss(memory)
+
+
+@pytest.mark.parametrize(
+    ("function", "suggestion", "line"),
+    [(_misspelled_variable, "memory", "return memory - memroy"), (_misspelled_function, "abs", "return np.abss(")],
+)
+def test_typo_shows_its_line_and_a_similar_name(function, suggestion, line):
+    with pytest.raises(PluginError, match=f"Did you mean '{suggestion}'") as caught:
+        raw_scores(k8slab.node_score(function))
+    assert line in str(caught.value)
+    assert "score_plugin" not in str(caught.value)
+
+
+@pytest.mark.long
+def test_location_in_a_notebook_names_the_cell(tmp_path, monkeypatch):
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    cell = "import k8slab\n@k8slab.node_score\ndef f(node, pod):\n    return 1\nprint(f.source.location())"
+    program = "import sys, IPython; IPython.InteractiveShell.instance().run_cell(sys.argv[1], store_history=True)"
+    command = [sys.executable, "-c", program, cell]
+    assert "Cell In[1], line 3" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
 def test_unsupported_statement_shows_the_line():
