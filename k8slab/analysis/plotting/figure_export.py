@@ -15,12 +15,14 @@ from matplotlib.text import Text
 from matplotlib.ticker import FixedLocator
 from matplotlib.transforms import Bbox
 
+from k8slab._typography import typeset
 from k8slab.analysis import style
 from k8slab.analysis.plotting.font_growth import scale_of
 from k8slab.analysis.plotting.paper_sizes import WIDTHS, checked_size, width_inches
 from k8slab.analysis.plotting.plot_names import lines_needed, longest_line, wrap_name
 from k8slab.analysis.plotting.plot_titles import titles_of
 from k8slab.analysis.reports.cautions import with_cautions, without_advice
+from k8slab.analysis.trials.pairing import DOUBT_MARK
 from k8slab.errors import InputError
 from k8slab.files.output import output_file
 from k8slab.units import counted
@@ -110,6 +112,9 @@ def _add_note(figure: Figure, width: float, font_size: float, *, has_subtitle: b
     caveats = {text: is_subtitle for ax in figure.axes for text, is_subtitle in style.caveats(ax).items() if text}
     own = " ".join(text for text, is_subtitle in caveats.items() if is_subtitle and not has_subtitle)
     warnings = [without_advice(text) for text, is_subtitle in caveats.items() if not is_subtitle]
+    # A warning that explains a mark concerns only a figure that has this mark.
+    if not any(_has_mark(text.get_text()) for text in figure.findobj(Text)):
+        warnings = [text for text in warnings if not _has_mark(text)]
     size = _NOTE_FONT_SHARE * font_size
     line = style.characters(width, size)
     note = with_cautions(own, warnings)
@@ -119,6 +124,10 @@ def _add_note(figure: Figure, width: float, font_size: float, *, has_subtitle: b
     if lines:
         style.show_literally(figure.text(0.01, 0, "\n".join(lines), size=size, va="top", color=style.theme().faint))
     return len(lines) * style.LINE_HEIGHT * size / style.POINTS_PER_INCH
+
+
+def _has_mark(text: str) -> bool:
+    return DOUBT_MARK in text or typeset(DOUBT_MARK) in text
 
 
 def _extended_box(figure: Figure, below: float) -> Bbox:

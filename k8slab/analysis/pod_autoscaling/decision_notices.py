@@ -1,6 +1,6 @@
-"""Say if the replicas of a workload came from competing autoscalers, or from a usage that the user never gave."""
+"""Say if a run does not show its controllers at work: they competed, read an assumed usage, or could not act."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -20,12 +20,27 @@ lazy from k8slab.analysis.runtime.record import RunRecord
 
 CONFLICT: Final = "competing-autoscalers"
 _ASSUMED: Final = "scaled-by-assumption"
+_NO_MOVE: Final = "moves-rejected"
 _NAMES_SHOWN: Final = 3
 
 
 def decision_cautions(notices: Iterable[Notice]) -> list[str]:
-    """Return the messages about what decided the replicas. An answer gives them, because its numbers depend on them."""
-    return [notice.message for notice in notices if notice.code in (CONFLICT, _ASSUMED, IN_STEP)]
+    """Return the messages about what the controllers could do. An answer gives them, as its numbers depend on them."""
+    return [notice.message for notice in notices if notice.code in (CONFLICT, _ASSUMED, _NO_MOVE, IN_STEP)]
+
+
+def rejected_move_notices(run: RunRecord) -> list[Notice]:
+    """Return a notice for each controller that tried to move pods, and never could."""
+    if not run.world.controllers:
+        return []
+    events = run.world.sink.columns("events")
+    movers = set(events["controller"][events["event"] == "Move"])
+    rejections = Counter(events["controller"][events["event"] == "MoveRejected"])
+    return [
+        Notice(_NO_MOVE, f"Every move of the controller {name!r} was rejected. See the MoveRejected events.", count)
+        for name, count in rejections.items()
+        if name not in movers
+    ]
 
 
 def conflict_notices(run: RunRecord) -> list[Notice]:

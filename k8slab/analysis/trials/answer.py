@@ -69,18 +69,15 @@ def answer_text(
 
 
 def _backlog_sentence(findings: Findings) -> str:
-    """Say which variants keep up, if some finding is about waits that a growing backlog makes unreliable."""
+    """Name the variants whose backlog grew, if some finding is about waits.
+
+    It says nothing of the others. The test for growth misses some overloads, so they need not keep up.
+    """
     contrast = next((contrast for contrast, _ in findings if contrast.falls_behind.any()), None)
     if contrast is None:
         return ""
-    behind, others = (
-        [contrast.describe(variant) for variant in np.flatnonzero(chosen).tolist()]
-        for chosen in (contrast.falls_behind, ~contrast.falls_behind)
-    )
-    rest = (
-        f"{shortened(others, _MAX_NAMED)} {'keeps' if len(others) == 1 else 'keep'} up" if others else "none keeps up"
-    )
-    return f"The backlog grows with {shortened(behind, _MAX_NAMED)}, so those waits depend on the run's length; {rest}."
+    behind = map(contrast.describe, np.flatnonzero(contrast.falls_behind).tolist())
+    return f"The backlog grows with {shortened(behind, _MAX_NAMED)}, so those waits depend on the run's length."
 
 
 def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequence[str] = ()) -> Findings:

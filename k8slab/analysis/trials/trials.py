@@ -498,13 +498,15 @@ class Trials:
             tests = statistics.paired_differences(values[family], values[references], exact=exact, blocks=self.blocks)
             gaps.update(zip(family.tolist(), tests, strict=True))
 
-        # A difference is undecided if the values that the two means omit could reverse it.
+        # A difference is undecided if a side is impossible, or if the values that the two means omit could reverse it.
+        is_impossible = self.excluded | self.excluded[baselines]
         omissions = self.omissions(metric)
         omit_other_runs = omissions.omit_other_values(baselines)
         lacks_worst = omissions.lacks_worst_values | omissions.lacks_worst_values[baselines]
         for variant, gap in gaps.items():
             is_flattered = gap.distinguishable and omissions.flatters_either(variant, baselines[variant])
-            if omit_other_runs[variant] or (lacks_worst[variant] and gap.verdict != "equal") or is_flattered:
+            may_reverse = omit_other_runs[variant] or (lacks_worst[variant] and gap.verdict != "equal") or is_flattered
+            if is_impossible[variant] or may_reverse:
                 gaps[variant] = replace(gap, p_value=np.nan, verdict="not ranked")
             elif gap.verdict == "equal" and self._is_unseen_harm(metric, [variant, baselines[variant]]):
                 gaps[variant] = gap.as_unseen()

@@ -61,7 +61,16 @@ _CORDONING: Final = Guardrail(
 _GIVING_UP: Final = Guardrail(
     "lost replicas",
     "gives up {amount} more lost replica{s}",
-    beside=("recovery_mean", "recovery_max", "recovery_mean_low", "recovery_max_low", "lost_replica_seconds"),
+    beside=(
+        "recovery_mean",
+        "recovery_max",
+        "recovery_mean_low",
+        "recovery_max_low",
+        "recovery_mean_of_failures",
+        "recoveries_completed",
+        "recoveries_unfinished",
+        "lost_replica_seconds",
+    ),
 )
 _MEAN_DELAY: Final = delay_guardrail(LATE_JOBS)
 _LONGEST_DELAY: Final = delay_guardrail(LONGEST_WAIT)

@@ -76,14 +76,14 @@ def test_texts_and_plots_state_the_warmup_and_the_backlog(tmp_path):
 
 
 @pytest.mark.long
-def test_sweep_says_which_variants_keep_up_and_gives_no_percentage():
+def test_sweep_says_whose_backlog_grows_and_gives_no_percentage():
     def study(load, seed):
         return queue(load, seed=seed).run("8h", progress=False)
 
     result = k8slab.sweep(study, {"load": [1.5, 0.5]}, seeds=6, workers=1, progress=False)
     text = result.answer("pending_mean")
     assert "The backlog grows with load=1.5" in text
-    assert "load=0.5 keeps up" in text
+    assert "keep" not in text
     assert "%" not in text.replace("95 % CI", "")
 
 
