@@ -99,7 +99,7 @@ class PlainDecisions:
 
 def _is_plain(policy: Policy, snapshot: SchedulingSnapshot) -> bool:
     """Return whether a placed pod affects later decisions only through the resources that it takes."""
-    if type(policy) is not Policy or len(policy.profiles) > 1 or policy.sampling is not None:
+    if not _is_built_in(policy) or len(policy.profiles) > 1 or policy.sampling is not None:
         return False
     if [type(item) for item in _changing_filters(policy, snapshot)] != [plugins.NodeResourcesFit]:
         return False
@@ -115,8 +115,12 @@ def _changing_filters(policy: Policy, snapshot: SchedulingSnapshot) -> list[Any]
 
 
 def _has_no_effect(plugin: object, snapshot: SchedulingSnapshot) -> bool:
-    """Return whether a plugin is built in and idle. A user's subclass may act although its base is idle."""
-    return type(plugin).__module__.startswith("k8slab.") and is_idle(plugin, snapshot)
+    return _is_built_in(plugin) and is_idle(plugin, snapshot)
+
+
+def _is_built_in(item: object) -> bool:
+    """Return False for an instance of a user's class, which may override any method of its base."""
+    return type(item).__module__.startswith("k8slab.")
 
 
 def _normalized(score: Any, decision: Decision) -> Floats | None:
