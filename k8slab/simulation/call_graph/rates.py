@@ -1,7 +1,8 @@
 """The rate at which users' requests arrive, in each form that the argument `rate` can have."""
 
 import os
-from typing import Any
+import re
+from typing import Any, Final
 
 import numpy as np
 lazy import pandas as pd
@@ -15,6 +16,11 @@ from k8slab.simulation.pod_autoscaling.recorded_metric import LEAST_RECORDED, Re
 from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_of_early_end
 from k8slab.validation import check_number, error_context, is_number
 
+# A number that was typed as text, such as "100/s". A scenario has put its folder before it.
+_TYPED_NUMBER: Final = re.compile(
+    r"(?:^|[/\\])([\d.,]+) ?(?:rps|qps|(?:req(?:uests)?)? ?(?:[/\\]|per ) ?s(?:ec(?:ond)?)?)?$"
+)
+
 type Rate = float | RecordedMetric
 type RateLike = Rate | RecordedLoad | pd.Series | pd.DataFrame | str | os.PathLike[str]
 
@@ -25,6 +31,8 @@ def checked_rate(rate: Any, where: str) -> Rate:
         return rate
     if is_number(rate):
         return check_number(rate, where, 0)
+    if isinstance(rate, str | os.PathLike) and (typed := _TYPED_NUMBER.search(str(rate))) and not os.path.exists(rate):
+        raise InputError(f"{where} is text; expected requests per second as a plain number, such as {typed[1]}")
     rate = as_pandas(rate)
     with error_context(where):
         if isinstance(rate, pd.Series):

@@ -28,6 +28,9 @@ _PERIODS: Final = {
     3600: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:h|hr|hour)(?![a-z])|(?<![a-z])(?:[rqt]ph|hourly)(?![a-z])"),
     86_400: re.compile(r"(?i)(?:/ ?|per[ _-]?)(?:d|day)(?![a-z])|(?<![a-z])daily(?![a-z])"),
 }
+# The headings of counts, such as CloudWatch's RequestCount, and the words that make a rate of them.
+_COUNT: Final = re.compile(r"(?i:(?<![a-z])(?:count|total|sum))(?![a-z])|(?<=[a-z])(?:Count|Total|Sum)(?![a-z])")
+_PER_TIME: Final = re.compile(r"(?i)(?<![a-z])(?:per|i?rate|[rqt]p[smh])(?![a-z])|/")
 
 
 def as_cores(series: pd.Series, times_ns: Ints, values: Floats, given_cores: float | None) -> Floats:
@@ -66,6 +69,13 @@ def as_requests_per_s(series: pd.Series, times_ns: Ints, values: Floats) -> Floa
         return _rates(name, times_ns, values)
     named_s = next((seconds for seconds, pattern in _PERIODS.items() if pattern.search(heading)), 1)
     return values / float(series.attrs.get(SUMMED_S) or named_s)
+
+
+def heading_of_counts(series: pd.Series) -> str:
+    """Return the heading of a series if it names a count without saying over which period. Otherwise ""."""
+    heading, _ = _telling_heading(series)
+    has_period = series.attrs.get(SUMMED_S) or _COUNTER_NAME.fullmatch(_measured_name(series))
+    return heading if _COUNT.search(heading) and not (has_period or _PER_TIME.search(heading)) else ""
 
 
 def _telling_heading(series: pd.Series) -> tuple[str, Meaning]:

@@ -56,6 +56,7 @@ def test_kinds_may_call_in_opposite_directions():
         (WEB_CALLS_DB, {"balancer": "round_robin"}, "round-robin"),
         (WEB_CALLS_DB, {"threads": 0}, "threads of 'web'"),
         (WEB_CALLS_DB, {"rate": -1}, "rate"),
+        (WEB_CALLS_DB, {"rate": "100/s"}, "plain number, such as 100"),
         (WEB_CALLS_DB, {"rate": [1, 2]}, "expected requests per second"),
         (WEB_CALLS_DB, {"rate": {0: 1, 60: 2}}, "pass pd.Series"),
         (WEB_CALLS_DB, {"rate": {"web": 1}}, "have no column kind"),
@@ -76,6 +77,18 @@ def test_rate_keeps_its_unit_in_each_form():
     text = "time,requests_per_s\n0,0.004\n60,600\n120,200\n"
     for rate in series, sim.RecordedLoad(series, cpu_per_unit="5m"), io.StringIO(text):
         assert steps(graph(rate=rate)) == [[0, 60, 120], [0.004, 600, 200]]
+
+
+@pytest.mark.parametrize("heading", ["RequestCount", "request_count", "Total requests", "count"])
+def test_counts_per_period_are_no_rate(heading):
+    with pytest.raises(InputError, match="Divide the values by the period"):
+        graph(rate=io.StringIO(f"time_s,{heading}\n0,600\n300,900\n600,300\n"))
+    assert steps(graph(rate=io.StringIO(f"time_s,{heading}\n0,6\n1,9\n2,3\n")))[1] == [6, 9, 3]
+
+
+@pytest.mark.parametrize("heading", ["count per second", "sum(rate(http_requests_total[1m]))", "account_requests"])
+def test_rate_may_have_a_word_for_counts_in_its_heading(heading):
+    assert steps(graph(rate=pd.Series([6, 9, 3], index=[0, 300, 600], name=heading)))[1] == [6, 9, 3]
 
 
 def test_load_in_cores_is_no_rate():
