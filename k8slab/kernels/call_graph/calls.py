@@ -150,7 +150,9 @@ def receive(graph: Graph, index: int, now_s: float) -> None:
         return
     if replica.held_count >= service.max_in_flight:
         graph.tallies[call.service].dropped += 1
-        if 2 * (replica.running_count + replica.queued_count) < replica.held_count:
+        # If most of the held calls wait for replies, the cause of the rejection lies in a later service.
+        awaiting_count = replica.held_count - replica.running_count - replica.queued_count
+        if 2 * awaiting_count > replica.held_count:
             graph.tallies[call.service].backed_up += 1
         call.has_failed = True
         _reply(graph, index, now_s)
@@ -181,8 +183,9 @@ def proceed(graph: Graph, index: int, now_s: float) -> None:
         let_go(graph, index)
         return
     end_route = graph.routes[call.route].end_route
+    # The call goes through its routes in order, and takes each a drawn number of times.
     while not call.has_failed:
-        if call.repeats_left > 0:
+        if call.repeats_left > 0:  # Send the next call of the current route. After a sequential one, await its reply.
             route = call.next_route - 1
             call.repeats_left -= 1
             call.awaited_count += 1
@@ -190,10 +193,11 @@ def proceed(graph: Graph, index: int, now_s: float) -> None:
             if not graph.routes[route].is_parallel:
                 return
         elif call.next_route < end_route and (call.awaited_count == 0 or graph.routes[call.next_route].is_parallel):
+            # Begin the next route. A sequential one cannot begin while replies are awaited.
             call.repeats_left = call_count(call.seed, call.next_route, graph.routes[call.next_route].count)
             call.next_route += 1
         elif call.awaited_count > 0:
-            return  # A group of parallel calls is complete.
+            return  # All calls of a parallel group have been sent, and the last reply continues from here.
         else:
             break
     graph.replicas[call.replica].held_count -= 1

@@ -74,6 +74,7 @@ def _quota_end_s(replica: Replica, now_s: float) -> float:
     end_s = now_s + max(replica.quota, 0.0) / replica.speed
     if end_s < replica.period_end_s - _ROUNDING_S:
         return end_s
+    # The quota lasts for this period. Above the limit, the speed spends the next period's full quota early.
     if replica.speed > replica.limit + _ROUNDING_CORES:
         return replica.period_end_s + replica.limit * QUOTA_PERIOD_S / replica.speed
     return math.inf
@@ -141,6 +142,7 @@ def update_speeds(graph: Graph, index: int, now_s: float) -> None:
     replica = graph.replicas[index]
     node = graph.nodes[replica.node]
     wanted = 0.0 if replica.is_throttled or replica.is_paused else float(replica.running_count)
+    # A full node gives a replica its share by weight. If that was less than it wanted, and still is, nothing changes.
     has_same_share = wanted == replica.wanted or replica.speed < min(wanted, replica.wanted)
     node.wanted += wanted - replica.wanted
     replica.wanted = wanted

@@ -30,7 +30,11 @@ class _SeriesByPod(NamedTuple):
 
 
 class SeriesWithCalls(PodSeries):
-    """Gives the pods of the services the CPU that their calls used, and all else the samples of `source`, if any."""
+    """Gives the pods of the services the CPU that their calls used, and all else the samples of `source`, if any.
+
+    Each method splits its pods into those of the services, marked `is_own`, and the others, which it passes on to the
+    same method of `PodSeries`. That class documents the results.
+    """
 
     def __init__(self, world: World, source: SeriesSource | None, driver: RequestDriver) -> None:
         super().__init__(world, source or _SeriesByPod({}, 0))
@@ -91,14 +95,18 @@ class SeriesWithCalls(PodSeries):
             pod_rows[rest], started_ns[rest], start_ns[rest], end_ns[rest], resource, is_scraped=is_scraped
         )
         # Put the steps of both groups back into the order of the pods.
+        own_counts, own_at_ns, own_amount = own
+        other_counts, other_at_ns, other_amount = others
         counts = np.zeros(len(pod_rows), dtype=np.int64)
-        counts[is_own] = own[0]
-        counts[rest] = others[0]
+        counts[is_own] = own_counts
+        counts[rest] = other_counts
         is_own_step = np.repeat(is_own, counts)
         at_ns = np.zeros(len(is_own_step), dtype=np.int64)
+        at_ns[is_own_step] = own_at_ns
+        at_ns[~is_own_step] = other_at_ns
         amount = np.zeros(len(is_own_step))
-        at_ns[is_own_step], amount[is_own_step] = own[1:]
-        at_ns[~is_own_step], amount[~is_own_step] = others[1:]
+        amount[is_own_step] = own_amount
+        amount[~is_own_step] = other_amount
         return counts, at_ns, amount
 
     def integrals(self, spans: Spans, resource: int, edges: Ints, groups: int) -> Floats:

@@ -106,13 +106,16 @@ class Replays:
         return self._last
 
     def _read(self, from_ns: int, until_ns: int, active_pods: Ints) -> Replay:
+        """Derive the changes between two times from the recent journal, assuming that nothing new happens."""
         world = self._world
         excerpt = self._excerpts.between(from_ns, until_ns, active_pods)
         runs = container_runs(world, excerpt)
         ready = ready_intervals(world, excerpt)
         resizes = self._excerpts.resizes_since(from_ns)
         activity = Activity(runs, ready, serving_intervals(world, ready, excerpt), resizes)
-        if world.delivered is not None:  # Only its limits follow a vertical autoscaler that sizes single containers.
+        # A run in which pods can be throttled tracks their limits in `world.delivered`. Prefer these, because they also
+        # follow a vertical autoscaler that sizes single containers.
+        if world.delivered is not None:
             self._limits = {CPU: world.delivered.cpu_limits, MEMORY: world.delivered.memory_limits}
             self._containers = world.delivered.containers
         edges_ns = np.append(np.arange(from_ns, until_ns, RESOLUTION_NS), until_ns)
@@ -120,6 +123,7 @@ class Replays:
         is_own = self._is_own(containers.pod)
         requests = containers.requests(np.flatnonzero(is_own), CPU)
 
+        # First find the times at which a pod of a service changes, and then its state at each of them.
         timelines = _Timelines(
             # A terminating pod is not ready, but it still works.
             working=self._own(serving_intervals(world, runs, excerpt)),

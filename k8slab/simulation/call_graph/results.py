@@ -63,7 +63,9 @@ class Results:
 
     def copy(self) -> Results:
         """Return a copy to which steps can be added."""
-        return deepcopy(self, {id(self.topology): self.topology, id(self._steps): list(self._steps)})
+        # The topology and the past steps never change, so the memo lets the copy share them.
+        memo = {id(self.topology): self.topology, id(self._steps): list(self._steps)}
+        return deepcopy(self, memo)
 
     def add_step(self, counts: Counts, end_ns: int) -> None:
         """Add the next step."""
@@ -118,7 +120,7 @@ class Results:
             mean_ms=1000 * counter["total_s"] / finished,
             missed_percent=100 * counter["missed"] / finished,
             failed_percent=100 * counter["failed"] / finished,
-            unchecked_percent=0 * finished,
+            unchecked_percent=0.0 if counter["finished"] else np.nan,  # Only a queueing model has a checked range.
             _quantile_s=partial(_quantile_s, counts.histograms.of_rows(rows)),
             in_flight=int(counts.in_flight[rows].sum()),
         )

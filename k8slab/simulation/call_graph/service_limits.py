@@ -22,9 +22,11 @@ def service_limits(
     world: World, limits: PodLimits, containers: PodContainers, pods: Ints, requests: Floats, at_ns: Ints
 ) -> Floats:
     """Return float64[n]: the limits in mCPU, or infinity, of pods that have these requests at these times."""
+    # These are the limits of whole pods, as their specs state them.
     found = limits.of(pods, requests, at_ns, are_stated=True)
     if not (declared := containers.declared):
         return found
+    # For each pod that a controller has resized, its limits over time. The first is the one that it started with.
     history = world.limit_history.get(CPU, {})
     for position, (pod, request) in enumerate(zip(pods.tolist(), requests.astype(np.int64).tolist(), strict=True)):
         if pod not in declared or len(declared[pod].running) == 1:
