@@ -1,6 +1,6 @@
 """The course of a sweep: check the stored runs, make the missing ones, and collect them all."""
 
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Hashable, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any, Final
@@ -220,8 +220,8 @@ class SweepRuns:
             cheapest.setdefault((entry.function, run // len(self._plan.seeds)), run)
         candidates = []
         for (batch, _), run in cheapest.items():
-            values = [(batch, *item) for item in self._labels_of(run).items()]
-            candidates.append((run, self._unchecked[run].outcome.seconds, values or [(batch,)]))
+            values: list[Hashable] = [(batch, *item) for item in self._labels_of(run).items()]
+            candidates.append((run, self._unchecked[run].outcome.seconds, values or [batch]))
         return covering_runs(candidates)
 
     # -- values that runs share
