@@ -19,7 +19,7 @@ from k8slab._user_code.global_draws import PythonGenerator, is_global_generator
 from k8slab._user_code.named_values import name_use
 from k8slab._user_code.random_use import reachable_functions
 from k8slab._user_code.source_code import values_read
-from k8slab._user_code.user_values import code_in, is_users
+from k8slab._user_code.user_values import code_in, is_long, is_users
 from k8slab.errors import InputError
 lazy from k8slab.domain.stream_seed import StreamSeed
 
@@ -52,7 +52,8 @@ class GeneratorWatch:
 
     def __init__(self, roots: Mapping[str, Any]) -> None:
         self._roots = roots
-        self._originals = list(_generators_in(roots))
+        self._long_data: dict[int, Any] = {}
+        self._originals = list(_generators_in(roots, self._long_data))
         # A new generator under another label needs a repetition of the run. One in a log does not.
         use = name_use(reachable_functions(code_in(roots)))
         self._labels = {watched.label for watched in self._originals} | set(map(repr, use.written - use.read))
@@ -83,7 +84,9 @@ class GeneratorWatch:
     def search_again(self, repeat: Callable[[], object]) -> None:
         """Also watch the generators that runs have left behind, as in a cache or in a module that they imported."""
         known = {id(watched.generator): watched for watched in self._originals}
-        found = [watched for watched in _generators_in(self._roots) if id(watched.generator) not in self._seeded]
+        found = [
+            item for item in _generators_in(self._roots, self._long_data) if id(item.generator) not in self._seeded
+        ]
         # Another thread's run may have advanced a known generator, so that keeps its earlier state.
         self._originals = [known.get(id(watched.generator), watched) for watched in found]
         new = [watched for watched in found if watched.label not in self._labels]
@@ -128,19 +131,25 @@ def _refusal(label: str) -> InputError:
     )
 
 
-def _generators_in(roots: Mapping[str, Any]) -> Iterator[_Watched]:
-    """Yield the generators that some values refer to, each under the variable that is nearest to it."""
-    seen: dict[int, Any] = {}  # It keeps the values, so that their ids are not reused.
+def _generators_in(roots: Mapping[str, Any], long_data: dict[int, Any]) -> Iterator[_Watched]:
+    """Yield the generators that some values refer to, each under the variable that is nearest to it.
+
+    long_data : by id, the long collections of numbers and texts, which only the first search reads. It adds to them
+    """
+    seen = dict(long_data)  # It keeps the values, so that their ids are not reused.
     pending = deque((label, [value]) for label, value in roots.items())
     while pending:
         label, values = pending.popleft()
-        kinds = {kind for kind in set(map(type, values)) if not issubclass(kind, SCALARS)}
+        kinds = _object_classes(values)
         new = {id(value): value for value in values if type(value) in kinds and id(value) not in seen} if kinds else {}
         seen |= new
         holders = []
         for value in new.values():
             if type(value) in (list, tuple, dict):
-                holders.append(value)
+                if is_long(value) and not _object_classes(gc.get_referents(value)):
+                    long_data[id(value)] = value
+                else:
+                    holders.append(value)
             elif _is_generator(value):
                 if _is_users_generator(value):
                     yield _Watched(label, value, _state(value), value)
@@ -154,6 +163,11 @@ def _generators_in(roots: Mapping[str, Any]) -> Iterator[_Watched]:
                 holders += _holders_in(value)
         if holders:
             pending.append((label, gc.get_referents(*holders)))
+
+
+def _object_classes(values: list[Any]) -> set[type]:
+    """Return the classes of the values that are neither numbers nor texts."""
+    return {kind for kind in set(map(type, values)) if not issubclass(kind, SCALARS)}
 
 
 def _holders_in(value: Any) -> list[Any]:
