@@ -56,6 +56,14 @@ def measured_service():
     return k8slab.Simulation(nodes(4), parts, autoscalers=[sim.HorizontalAutoscaler("web", 2, 8)], reporters=reporters)
 
 
+def early_surge_of_requests():
+    rate = pd.Series([5, 70, 5], index=[0, 300, 400])
+    calls = {"source": ["web"], "destination": ["db"]}
+    graph = sim.CallGraph(calls, cpu_time="20ms", rate=rate, goal="1s", timeout="2s")
+    parts = [sim.Deployment(name, {"cpu": 1}, limits={"cpu": 1}) for name in ("web", "db")]
+    return k8slab.Simulation(nodes(2), parts, call_graph=graph)
+
+
 def service_that_changes_zones():
     """During each warm-up of `OFF_GRID_S`, the load falls and a replica of db moves, within one step of 5 minutes."""
     load = pd.Series([3.5, 0.5, 3, 1], index=[0, 690, 1300, 1900])
@@ -148,7 +156,7 @@ def failed_move():
 
 STUDIES = [
     measured_service, early_and_late_incidents, stuck_rollout, overfilled_node, overloaded_node, early_backlog,
-    tenants_with_deadlines, hungry_jobs, workflows, shortage_of_nodes, failed_move,
+    tenants_with_deadlines, hungry_jobs, workflows, shortage_of_nodes, failed_move, early_surge_of_requests,
 ]  # fmt: skip
 
 

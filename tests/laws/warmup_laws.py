@@ -37,7 +37,8 @@ class Split:
         # The draws of a shorter run can differ, but not those of a stepped run that is cut short.
         stepped = run.simulation.start(self.end_s, progress=False).advance(start_s)
         self.whole = values_of(run)
-        self.early = values_of(k8slab.Run(run.simulation, stepped._world, 0.0))
+        self.early_run = k8slab.Run(run.simulation, stepped._world, 0.0)
+        self.early = values_of(self.early_run)
         self.late = values_of(self.steady)
         self.suspected_nodes = sum(node.state == "unknown" for node in stepped.view.nodes())
 
@@ -254,6 +255,20 @@ def mean_over_requests(x, name):
     bins = x.rows("response_time", "start_s")
     values = bins[name.removeprefix("response_time_").replace("mean", "mean_ms")]
     return x.differs(name, np.average(values, weights=bins.requests))
+
+
+@rule(r"end_to_end_(mean|\w+_percent)")
+def mean_over_finished_requests(x, name):
+    """This holds if no request is overdue at either end."""
+    whole, early = (run.frames.end_to_end.finished.sum() for run in (x.run, x.early_run))
+    return x.differs(name, (x.whole[name] * whole - x.early[name] * early) / (whole - early))
+
+
+@rule(r"end_to_end_p\d+")
+def percentile_of_requests(x, name):
+    """It lies between those of the steps."""
+    by_step = x.rows("end_to_end", "end_s")[f"{name.removeprefix('end_to_end_')}_ms"]
+    return exceeds(by_step.min(), x.late[name]) or exceeds(x.late[name], by_step.max())
 
 
 @law(share=0.4)
