@@ -19,7 +19,7 @@ def last_rollout(workload, faults, **update):
     ("workload", "update", "state"),
     [
         (WEB, {}, "complete"),
-        (sim.DaemonSet("web", {"cpu": 1}), {}, "complete"),
+        (sim.DaemonSet("web", {"cpu": 1}), {}, "stuck"),
         (WEB, {"strategy": "Recreate"}, "stuck"),
         (sim.StatefulSet("web", {"cpu": 1}, replicas=3), {}, "stuck"),
     ],
