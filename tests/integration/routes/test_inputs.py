@@ -359,25 +359,25 @@ LOAD_FILES = {
     },
 }
 LOAD_FRAMES = {
-    "series": lambda table, gaps: peak(RecordedLoad(pd.Series(table["web"], table["time"]), gaps=gaps)),
+    "series": lambda table, gaps: peak(RecordedLoad(pd.Series(table["load"], table["time"]), gaps=gaps)),
     "frame": lambda table, gaps: peak(
-        RecordedLoad.by_workload(pd.DataFrame(table).set_index("time"), gaps=gaps)["web"]
+        RecordedLoad.by_workload(pd.DataFrame(table).set_index("time"), gaps=gaps)["load"]
     ),
 }
 # Three requests in each second, and 40 in one.
 LOG = [second + k / 50 for second in range(20) for k in range(40 if second == 9 else 3)]
 LOADS = {
-    "log of sizes": ({"time": [0, 0.01, 1, 3, 3.5, 9], "web": 7}, {}, None, "log of requests"),
-    "sum": ({"time": LOG, "web": 1}, {"repeats": "sum"}, 40_000, ""),
-    "confirmed samples": ({"time": LOG, "web": 1}, {"repeats": "merge"}, 1000, ""),
-    "counted rows": ({"time": LOG, "status": 200}, {"columns": {"value": ""}}, 40_000, ""),
+    "log of sizes": ({"time": [0, 0.01, 1, 3, 3.5, 9], "load": 7}, {}, None, "log of requests"),
+    "sum": ({"time": LOG, "load": 1}, {"repeats": "sum"}, 40_000, ""),
+    "confirmed samples": ({"time": LOG, "load": 1}, {"repeats": "merge"}, 1000, ""),
+    "counted rows": ({"time": LOG, "status": 200}, {"columns": {"value": ""}, "cpu_per_unit": 1}, 40_000, ""),
     "counted and merged": ({"time": LOG}, {"columns": {"value": ""}, "repeats": "merge"}, None, "repeats='sum'"),
     "only text": ({"time": LOG, "path": "/"}, {"repeats": None}, None, "repeats='sum'"),
     "only times": ({"time": LOG}, {"repeats": None}, None, "repeats='sum'"),
-    "fast samples": ({"time": [0, 0.1, 0.2, 0.3], "web": 1}, {}, 1000, ""),
-    "samples with jitter": ({"time": [0, 15.2, 29.9, 45, 50, 65.1], "web": 1}, {}, 1000, ""),
-    "samples with gaps": ({"time": [0, 60, 180, 420, 900], "web": 1}, {}, 1000, ""),
-    "irregular samples": ({"time": [0, 7, 31, 100], "web": [1, 3, 2, 1]}, {}, 3000, ""),
+    "fast samples": ({"time": [0, 0.1, 0.2, 0.3], "load": 1}, {}, 1000, ""),
+    "samples with jitter": ({"time": [0, 15.2, 29.9, 45, 50, 65.1], "load": 1}, {}, 1000, ""),
+    "samples with gaps": ({"time": [0, 60, 180, 420, 900], "load": 1}, {}, 1000, ""),
+    "irregular samples": ({"time": [0, 7, 31, 100], "load": [1, 3, 2, 1]}, {}, 3000, ""),
 }
 
 
@@ -388,8 +388,8 @@ def test_table_of_a_load_has_one_reading(case):
 
 
 def test_file_with_a_log_of_requests_is_summed_and_a_series_is_refused():
-    check(LOAD_FILES, {"time": LOG, "web": 1}, 40_000, gaps="zero")
-    check(LOAD_FRAMES, {"time": LOG, "web": 1}, None, "resample('1s').sum()", gaps="zero")
+    check(LOAD_FILES, {"time": LOG, "load": 1}, 40_000, gaps="zero")
+    check(LOAD_FRAMES, {"time": LOG, "load": 1}, None, "resample('1s').sum()", gaps="zero")
 
 
 def reply(metric, values):
@@ -419,9 +419,10 @@ def server():
 
 COUNTER = [9000, 9300, 9600]
 QUERIES = {
-    "requests_total": ("requests_total", COUNTER, 5000, "is a counter, so"),
-    '{job="web"} offset 1h': ("requests_total", COUNTER, 5000, "is a counter, so"),
-    "rate(requests_total[5m])": ("", [5, 4, 5], 5000, ""),
+    "cpu_seconds_total": ("cpu_seconds_total", COUNTER, 5000, "is a counter, so"),
+    '{job="web"} offset 1h': ("cpu_seconds_total", COUNTER, 5000, "is a counter, so"),
+    "rate(cpu_seconds_total[5m])": ("", [5, 4, 5], 5000, ""),
+    "requests_total": ("requests_total", COUNTER, None, "cpu_per_unit="),
     'web_millicores{job="web"}': ("web_millicores", [50, 40, 50], 50, ""),
 }
 
@@ -442,4 +443,4 @@ def test_range_query_has_one_reading(server, query):
 def test_rate_that_the_user_computes_is_not_converted_again(server):
     reply("requests_total", COUNTER)
     counter = server.query_range("requests_total", START, START + 120)
-    assert peak(RecordedLoad(counter.diff().dropna() / 60)) == 5000
+    assert peak(RecordedLoad(counter.diff().dropna() / 60, cpu_per_unit=1)) == 5000
