@@ -42,7 +42,7 @@ def stored_error(error: str, traceback: str) -> tuple[str, str]:
 
 def without_old_errors(state: dict[str, Any]) -> dict[str, Any]:
     """Return the attributes of a loaded or unpickled sweep, with `stored_error` applied if its release lacked that."""
-    if release_of(state) >= _FIRST_CLEAN_RELEASE or state["failures"].empty:
+    if "failures" not in state or state["failures"].empty or release_of(state) >= _FIRST_CLEAN_RELEASE:
         return state
     # The traceback tells whether k8slab has raised an error.
     tracebacks = dict(zip(state["failures"][ERROR], state["failures"]["traceback"].fillna(""), strict=True))
