@@ -229,6 +229,10 @@ SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
         "partition",
     ),
     "overcommit without `usage`": (lambda: simulation({"cluster": NODES.with_overcommit(cpu=2)}), "need the argument"),
+    "a load, a recorded cpu usage or a `responsetime` for a service of a `call_graph`": (
+        lambda: simulate({"call_graph": sim.CallGraph(cpu_time={"web": "1ms"}, rate=1, goal="1s")}),
+        "Remove its load",
+    ),
     "a batch policy in `replay` with its default queues": (lambda: replay(policy=first_node), "batch"),
     "`schedulers` in `replay` with its default queues": (lambda: replay(**FEATURES["`schedulers`"]), "schedulers"),
     "`resample` with recorded usage": (

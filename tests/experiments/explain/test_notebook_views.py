@@ -21,7 +21,8 @@ def test_past_cluster_draws_its_bound_pods():
     then = cluster_after(replicas=3)
     assert then.text == "The cluster of a run at 10m has 2 nodes and 3 bound pods."
     ax = then.plot.packing(ax=Figure().subplots())
-    assert len(ax.collections[0].get_paths()) == 3
+    *_, pods, _ = ax.collections
+    assert len(pods.get_paths()) == 3
     # The memory of one node is used up with 4 cores free. On the other, 2 of the 6 free cores can be used.
     assert any(text.get_text().startswith("Whole cluster: 37.5 % allocated, 50.0 % stranded") for text in ax.texts)
 

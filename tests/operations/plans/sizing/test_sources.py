@@ -75,8 +75,10 @@ def test_rows_without_a_container_or_an_amount_are_unused(baseline):
 
 def test_warning_of_prometheus_is_a_reason_not_to_confirm(baseline):
     data = {"resultType": "matrix", "result": [series([1, 2], pod=POD)]}
-    measured = measure(baseline, {"cpu": {"status": "success", "data": data, "warnings": ["partial response"]}})
+    measured = measure(baseline, {"cpu": {"status": "success", "data": data, "warnings": ["PromQL warning"]}})
     assert [notice.code for notice in measured.unevaluated] == ["prometheus-warning"]
+    with pytest.raises(InputError, match="incomplete"):
+        measure(baseline, {"cpu": {"status": "success", "data": data, "warnings": ["partial response"]}})
 
 
 def test_times_span_all_resources_at_the_shortest_step():
