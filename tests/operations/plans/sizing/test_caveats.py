@@ -42,8 +42,8 @@ def test_plain_cpu_of_ten_times_the_request_is_named(column, is_doubtful):
 
 
 @pytest.mark.long
-def test_partial_reply_is_named():
-    partial = reply(series([0.1, 0.2], pod=POD)) | {"warnings": ["partial response"]}
+def test_reply_that_lacks_a_pod_and_has_a_warning_is_named():
+    partial = reply(series([0.1, 0.2], pod=POD)) | {"warnings": ["PromQL warning"]}
     assert codes(deployment("web", ["ash", "ash"]), {"cpu": partial})[0] == {"partial-usage", "prometheus-warning"}
 
 

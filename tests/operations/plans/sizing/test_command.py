@@ -78,11 +78,18 @@ def test_minutes_of_a_queried_day_change_no_request(server):
 
 @pytest.mark.long
 def test_warning_of_the_server_is_quoted_and_leaves_the_plan_unconfirmed(server):
-    server.warnings = ["store-0 is down"]
+    server.warnings = ["PromQL warning: odd query"]
     result = ask(server, "--consolidate")
     assert (result.exit_code, server.seen[0][1]["Authorization"]) == (1, "Bearer from-environment")
-    assert "store-0 is down" in result.stdout.splitlines()[1]
+    assert "odd query" in result.stdout.splitlines()[1]
     assert Path("plan.sh").read_text().endswith("exit 1\n")
+
+
+@pytest.mark.long
+def test_partial_reply_of_the_server_is_an_error(server):
+    server.warnings = ["store-0 is down"]
+    result = ask(server, "--consolidate")
+    assert (result.exit_code, "store-0 is down" in " ".join(result.output.split())) == (2, True)
 
 
 @pytest.mark.parametrize(
