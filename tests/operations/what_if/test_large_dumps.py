@@ -110,7 +110,7 @@ def within_limits():
 @pytest.mark.parametrize(
     "limits",
     [
-        [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_BATCH_COST", 0.5), (indexed_placer, "_POD_COST", 0)],
+        [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_BATCH_COST", 0.25), (indexed_placer, "_POD_COST", 0)],
         [
             (indexed_placer, "_FEW_CLASSES", 0),
             (indexed_placer, "_MAX_CLASSES", 0),
