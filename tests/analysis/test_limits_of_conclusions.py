@@ -36,6 +36,15 @@ def test_missed_share_names_its_service_and_the_total_follows(tmp_path):
     assert k8slab.load(tmp_path / "run").text == run.text
 
 
+def test_two_goals_for_one_service_have_no_total():
+    web = sim.Deployment("web", {"cpu": 1}, load=sim.Load(cpu=0.5))
+    goals = {"strict_response_time": "200ms", "loose_response_time": "2s"}
+    reporters = [ResponseTime("web", "100ms", goal, threads=1, name=name) for name, goal in goals.items()]
+    text = k8slab.Simulation(NODES, web, reporters=reporters).run("2m").text
+    assert "to web, 36.8 % missed the goal of 200ms" in text
+    assert "all services" not in text
+
+
 @pytest.mark.parametrize(("first_s", "warmup", "is_advised"), [(1, None, True), (1, "2m", False), (60, None, False)])
 def test_warmup_is_advised_only_if_requests_fail_from_the_start(first_s, warmup, is_advised):
     web = sim.Deployment("web", {"cpu": 1}, replicas=4, load=sim.Load(cpu=1))
