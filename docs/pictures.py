@@ -2,7 +2,8 @@
 
 The Python blocks of a page run in order. Each image in a subfolder of `docs/images/` shows the last figure drawn before
 its link. An image whose name starts with "explorer" shows the last HTML file saved before it; this needs Chromium.
-Other pages can show the pictures of the guides, and do not draw them.
+The images that `diagrams.py` lists are drawn there. Other pages can show the pictures of the guides, and do not
+draw them.
 """
 
 import contextlib
@@ -14,6 +15,7 @@ import tempfile
 from pathlib import Path
 
 import matplotlib
+from diagrams import DIAGRAMS
 from matplotlib import pyplot as plt
 from PIL import Image
 lazy from playwright.sync_api import sync_playwright
@@ -41,6 +43,8 @@ def draw(page: Path) -> None:
                 exec(compile(padding + match["code"], page, "exec", dont_inherit=True), namespace)
             elif match["image"] and (page.parent.name == "guides" or "/guides/" not in match["image"]):
                 path = page.parent / match["image"]
+                if path.name in DIAGRAMS:
+                    DIAGRAMS[path.name](namespace)
                 save_small(screenshot(path) if path.name.startswith("explorer") else last_figure(path), path)
 
 
