@@ -54,7 +54,7 @@ def answers(seed):
 
 
 def remove_shortcuts(monkeypatch):
-    monkeypatch.setattr(WorkloadController, "_complete_deployments", lambda self: set())
+    monkeypatch.setattr(WorkloadController, "_find_complete_deployments", lambda self: set())
     monkeypatch.setattr(Comparison, "touched_namespaces", lambda self: set(NAMESPACES))
     monkeypatch.setattr(admission, "_equal_pods", lambda pods, phases, **_: [[row] for row in range(len(phases))])
 
