@@ -221,7 +221,7 @@ SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "gangs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["gangs"])), "gang"),
     "elastic jobs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["elastic jobs"])), "elastic"),
-    "a partition with checkpoints, speeds, elastic jobs, or a queue that preempts or allocates": (
+    "a network partition with checkpoints, speeds, elastic jobs, or a queue that preempts or allocates": (
         lambda: simulation(
             FEATURES["`speed`"],
             {"faults": [sim.ListedFailures(events=[{"at": 5, "node": "b", "effect": "partition"}])]},

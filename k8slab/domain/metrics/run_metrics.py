@@ -170,7 +170,7 @@ _UTILIZATION: Final = (
         "<resource>_used_mean",
         "mean <resource> used",
         "percent",
-        "The same for usage, over the allocatable amount without any overcommit",
+        "Usage over the allocatable amount of the same nodes, without any overcommit, averaged over time",
         direction=None,
         noun="share of <resource> used",
     ),
@@ -217,10 +217,11 @@ _DETECTION: Final = (
         "detection_delay_mean",
         "mean detection delay",
         "s",
-        "From a node's failure until the suspicion that lasts to its end, over the detected outages. NaN without any.",
+        "The time from a node's failure until the detector suspects it and keeps doing so, over the detected outages. "
+        "NaN if there are none.",
         needs_event=True,
     ),
-    _count("undetected_outages", "undetected outages", "Node outages that were not suspected at their end"),
+    _count("undetected_outages", "undetected outages", "Node outages that ended without being detected"),
 )
 # A failure detector improves one of these at the expense of the other, so a result gives them together.
 DETECTOR_TRADEOFF: Final = ("detection_delay_mean", "false_alarms")
@@ -237,7 +238,8 @@ _WORKLOADS: Final = (
         "overload_percent",
         "CPU demand above requests",
         "percent",
-        "The share of the loads' CPU demand that exceeded the request of the pod that got it. Only with a load.",
+        "The share of the loads' CPU demand that exceeded the request of the pod that got it, or that found no "
+        "serving pod. Only with a load.",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
     Metric(
@@ -251,13 +253,14 @@ _WORKLOADS: Final = (
         "overload_after_start_percent",
         "CPU demand above requests after the first start",
         "percent",
-        "The same for `overload_percent`",
+        "`overload_percent` if the initial replicas count as serving while they start",
     ),
     Metric(
         "unrequested_load_percent",
         "load without CPU requests",
         "percent",
-        "The demand that `overload_percent` leaves out. Omitted if 0.",
+        "The share of the loads' CPU demand that went to workloads whose pods request no CPU. `overload_percent` "
+        "cannot judge that demand, and leaves it out. Omitted if 0.",
         guardrail=Guardrail("unrequested load", f"requests no CPU for {POINTS} more of the load", is_always_shown=True),
     ),
     Metric(
@@ -278,7 +281,8 @@ _WORKLOADS: Final = (
         "downtime_percent",
         "downtime",
         "percent",
-        "The time in which a workload desired replicas or had a load, and none served, averaged over workloads",
+        "The share of the time in which no replica served, although the workload desired replicas or had a load, "
+        "averaged over the workloads",
         guardrail=Guardrail("downtime", UNSERVED_LOAD.loss),
     ),
     _count("scaling_actions", "scaling actions", "Changes of the desired replicas"),
@@ -296,7 +300,8 @@ _RECOVERY: Final = (
         "recovery_mean",
         "mean time to recover",
         "s",
-        "From a failure until the lost replicas serve again, over the completed recoveries. NaN without any.",
+        "The time from a failure until the lost replicas serve again, over the completed recoveries. NaN if there are "
+        "none.",
         reflects="replicas",
         outages=Outages(
             ("recovery", "recoveries"),
@@ -316,11 +321,11 @@ _RECOVERY: Final = (
         reflects="replicas",
         needs_event=True,
     ),
-    _count("recoveries_completed", "completed recoveries", "The rows of `run.recoveries` that ended", direction=None),
+    _count("recoveries_completed", "completed recoveries", "Recoveries that ended during the run", direction=None),
     _count(
         "recoveries_unfinished",
         "unfinished recoveries",
-        "The rows that had not ended when the run did",
+        "Recoveries that had not ended when the run did",
         guardrail=Guardrail("recoveries", "leaves {amount} more recover{ies} unfinished"),
     ),
     _count(
@@ -330,14 +335,15 @@ _RECOVERY: Final = (
         "lost_replica_seconds",
         "replica-seconds lost to failures",
         "replica-seconds",
-        "The lost replicas, integrated over time, of all rows",
+        "The lost replicas of all recoveries, integrated over time",
         reflects="replicas",
     ),
     Metric(
         "recovery_mean_low",
         "lower limit of the mean time to recover",
         "s",
-        "The mean over all rows. An unfinished recovery counts with its elapsed time.",
+        "The time to recover, over all recoveries. An unfinished recovery counts with the time that it has taken so "
+        "far, so the value is a lower bound.",
         needs_event=True,
     ),
     Metric(
@@ -421,7 +427,7 @@ _USAGE: Final = (
         "overloaded nodes",
         "percent",
         "The share of occupied node time in which the demand for CPU or memory, capped by limits, was above the "
-        "physical size. It needs an overcommit ratio, even 1, and a run without a `call_graph`.",
+        "physical size. Only if the cluster states an overcommit ratio, which may be 1. Not with a `call_graph`.",
         noun="share of overloaded nodes",
         guardrail=Guardrail(
             "overloaded nodes",
@@ -446,13 +452,19 @@ _JOBS: Final = (
     _count(
         "jobs_unfinished",
         "jobs unfinished",
-        "All other jobs, including the jobs that are too large",
+        "Submitted jobs that did not complete, including the jobs that are too large",
         guardrail=_unfinished("job"),
     ),
     _count("jobs_too_large", "jobs too large for the cluster", "Jobs that do not fit even if no other job runs"),
     _count(STRANDED, "jobs stranded", "Jobs that still waited when a run to completion gave up. Omitted if 0."),
     *_statistics(
-        Metric("wait", "first-start wait", "s", "First start minus submit time, or the wait until a time limit"),
+        Metric(
+            "wait",
+            "first-start wait",
+            "s",
+            "The time from a job's submission to its first start. A job that had not started when the time limit "
+            "ended the run counts with its wait until then.",
+        ),
         _JOB_STATISTICS,
         mean=_MEAN_DELAY._replace(unless=("total_wait_mean",)),
         max=_LONGEST_DELAY,
@@ -470,20 +482,27 @@ _JOBS: Final = (
         "total_wait_mean",
         "mean total wait",
         "s",
-        "All the time without nodes, over the same jobs",
+        "All the time that a job waited for nodes, including its waits after a preemption or a failure. If any job "
+        "had such a wait, tables show this metric in place of `wait_mean`.",
         guardrail=_MEAN_DELAY,
     ),
     *_statistics(
-        Metric("jct", "JCT", "s", "Job completion time: end minus submit time. A cut-off job has its earliest end"),
+        Metric(
+            "jct",
+            "JCT",
+            "s",
+            "The job completion time (JCT), from a job's submission to its end. If the run ended first, the job "
+            "counts as if it had then done its remaining work without a further wait.",
+        ),
         _JOB_STATISTICS,
         mean=_MEAN_DELAY,
         max=_LONGEST_DELAY,
     ),
     *_statistics(
-        Metric("bounded_slowdown", "bounded slowdown", "ratio", "max(1, JCT / max(run time, 10 s))"),
+        Metric("bounded_slowdown", "bounded slowdown", "ratio", "max(1, JCT / max(run time at speed 1, 10 s))"),
         _JOB_STATISTICS,
     ),
-    Metric("makespan", "makespan", "s", "The last of those ends minus the first submission"),
+    Metric("makespan", "makespan", "s", "The time from the first submission to the end of the last job"),
     Metric(
         "<resource>_utilization",
         "<resource> utilization",
@@ -510,7 +529,9 @@ _JOBS: Final = (
         "finish_time_fairness_mean",
         "mean finish-time fairness",
         "ratio",
-        "JCT over the job's run time on an equal share of the cluster. Above 1 is worse than an equal share.",
+        "JCT over the job's run time on an equal share of the cluster (Mahajan et al., NSDI 2020). Above 1 is worse "
+        "than an equal share. That run time is `duration_s` times max(1, N times the job's largest share of any "
+        "resource), where N is the mean number of jobs during its lifetime.",
     ),
     Metric("finish_time_fairness_max", "worst finish-time fairness", "ratio", "The maximum of the same quantity"),
     _count(
@@ -519,11 +540,11 @@ _JOBS: Final = (
         "Jobs that did not complete by their `deadline`, unless the run ended before it. Only with deadlines.",
         guardrail=Guardrail("deadlines", "misses {amount} more deadline{s}"),
     ),
-    _count("job_requeues", "job requeues", "Returns to the queue"),
+    _count("job_requeues", "job requeues", "Times that a job lost its nodes and returned to the queue"),
     _count(
         "job_preemptions",
         "job preemptions",
-        "Returns that the queue or a pod of higher priority caused",
+        "Times that the queue or a pod of higher priority stopped a running job",
         guardrail=Guardrail("preempted jobs", "preempts jobs {amount} more time{s}"),
     ),
     Metric("overhead_mean", "mean restart overhead", "s", "A job's start, restart and checkpoint costs"),
@@ -533,7 +554,7 @@ _JOBS: Final = (
         "core-hours",
         "Lost work times CPU requests. The time on a machine that is down is not work.",
     ),
-    Metric("lost_gpu_hours", "lost work (GPU-hours)", "GPU-hours", "The same for GPUs"),
+    Metric("lost_gpu_hours", "lost work (GPU-hours)", "GPU-hours", "Lost work times GPU requests"),
     Metric(
         "useful_work_percent",
         "useful work",
@@ -607,7 +628,8 @@ _START_DELAYS: Final = (
             "start_delay",
             "start delay",
             "s",
-            "The time from binding to start, of the pods that need an item. A start that was aborted does not count",
+            "The time from binding to start, of the pods that need an image, an input file or a function's container. "
+            "A start that was aborted does not count.",
         ),
         ("mean", "p95", "max"),
         # Waits end at the binding, so even a small share of this delay can outweigh their change.
@@ -681,9 +703,15 @@ _MEASURES: Final = (
         "<name>response_time_p99_low",
         "lowest likely p99 <name>response time",
         "ms",
-        "The lowest p99 over the usual values of `sigma` and `balancer`, where these are not given",
+        "How low the p99 could be if you did not give the reporter `sigma` (the spread of the CPU times) or "
+        "`balancer`. It is the lowest p99 over their usual values.",
     ),
-    Metric("<name>response_time_p99_high", "highest likely p99 <name>response time", "ms", "The highest such p99"),
+    Metric(
+        "<name>response_time_p99_high",
+        "highest likely p99 <name>response time",
+        "ms",
+        "How high the p99 could be in the same case",
+    ),
     Metric("energy", "energy", "kWh", "The energy that the nodes used"),
     Metric("carbon", "carbon", "kg CO2e", "The emissions of the energy. Only with a carbon intensity."),
     Metric(
@@ -744,7 +772,7 @@ _GUARDRAILS: Final = (
         "recovery_mean_of_failures",
         "mean time to recover from failures",
         "s",
-        "`recovery_mean_low` without these",
+        "`recovery_mean_low` without the recoveries from false alarms",
         needs_event=True,
     ),
     _count(
@@ -756,7 +784,7 @@ _GUARDRAILS: Final = (
     _count(
         "pods_unfinished",
         "pods unfinished",
-        "Due pods with a duration and no Job that did not succeed",
+        "Pods that had not succeeded by the end of the run, among the submitted pods with a duration and no workload",
         guardrail=_unfinished("pod"),
     ),
 )
@@ -796,13 +824,31 @@ METRIC_GROUPS: Final = (
     MetricGroup("Incidents", "Every run has these metrics.", _INCIDENTS),
     MetricGroup("Detection", "Runs with `faults` or `health` have these metrics.", _DETECTION),
     MetricGroup("Workloads", "Runs with Deployments or StatefulSets have these metrics.", _WORKLOADS),
-    MetricGroup("Recovery", "Runs in which a Deployment or a StatefulSet can fail have these metrics.", _RECOVERY),
-    MetricGroup("Elasticity", "The reporter `Elasticity` adds these metrics.", _ELASTICITY),
+    MetricGroup(
+        "Recovery",
+        "Runs in which a Deployment or a StatefulSet can fail have these metrics. A recovery is one row of "
+        "[`run.recoveries`](../guides/healing.md#recoveries).",
+        _RECOVERY,
+    ),
+    MetricGroup(
+        "Elasticity",
+        "The reporter [`Elasticity`](../guides/autoscaling.md#elasticity) adds these metrics. They compare the "
+        "replicas that a load needs (the demand) with those that it has (the supply).",
+        _ELASTICITY,
+    ),
     MetricGroup("Node autoscaling", "Runs with a node autoscaler have these metrics.", _NODE_AUTOSCALING),
     MetricGroup("Spot nodes", "Runs with spot nodes or spot interruptions have these metrics.", _SPOT),
-    MetricGroup("Usage", "Runs with `usage`, or with anything but tables of pods, have these metrics.", _USAGE),
+    MetricGroup(
+        "Usage",
+        "Runs have these metrics if they have `usage`, a stream of pods, or a workload such as a Deployment.",
+        _USAGE,
+    ),
     MetricGroup("Descheduler", "Runs in which the descheduler acts have these metrics.", _DESCHEDULER),
-    MetricGroup("Jobs", "Replays, runs to completion, and runs with any setting of jobs have these metrics.", _JOBS),
+    MetricGroup(
+        "Jobs",
+        "Replays, runs to completion, and runs with a setting for jobs, such as `queue`, have these metrics.",
+        _JOBS,
+    ),
     MetricGroup("Workflows", "Runs whose jobs form workflows have these metrics.", _WORKFLOWS),
     MetricGroup("Kueue", "Runs under Kueue have these metrics.", _KUEUE),
     MetricGroup("Store", "Runs with a `Store` have these metrics.", _STORE),
@@ -814,8 +860,13 @@ METRIC_GROUPS: Final = (
         "The reporters `ResponseTime`, `Energy` and `Traffic` add these metrics.",
         _MEASURES,
     ),
-    MetricGroup("Guardrails", "Runs and replays have those that apply to their inputs.", _GUARDRAILS),
-    MetricGroup("Moves and resizes", "Runs that ask for a move or a resize have its metrics.", _ACTIONS),
+    MetricGroup(
+        "Guardrails",
+        "A comparison [checks these](comparisons.md#guardrails), so that a variant cannot win by doing less. A run has "
+        "those that apply to its inputs.",
+        _GUARDRAILS,
+    ),
+    MetricGroup("Moves and resizes", "Runs in which a controller moves or resizes pods have these metrics.", _ACTIONS),
     MetricGroup("Event counts", "Every run has these metrics.", _EVENTS),
 )
 

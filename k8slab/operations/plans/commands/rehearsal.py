@@ -2,6 +2,7 @@
 
 Kubernetes leaves it to chance in which order replacement pods reach the scheduler, and that order decides where they
 go. So the steps are run on a fresh `SimulatedCluster` for each of several orders, and must do no harm in any of them.
+Emptied nodes still count as domains of topology spread, as they do during a real drain.
 """
 
 from collections.abc import Callable, Collection, Sequence
