@@ -125,7 +125,7 @@ _PODS: Final = (
         "Pods that arrived and were never bound",
         guardrail=Guardrail("unplaced pods", "leaves {amount} more pod{s} unscheduled"),
     ),
-    _count("restarts", "container restarts", "Restarts on the same node"),
+    _count("restarts", "container restarts", "Restarts of a pod's containers on the same node"),
     _count(
         "pods_evicted",
         "pods evicted",
@@ -184,7 +184,8 @@ _UTILIZATION: Final = (
         CORDONED,
         "cordoned capacity",
         "percent",
-        "The cordoned share of the CPU of ready and cordoned nodes, without nodes that get removed. Omitted if 0.",
+        "The share of the CPU that was on cordoned nodes, among the ready and the cordoned nodes. Nodes that were "
+        "cordoned for their removal do not count. Omitted if 0.",
         guardrail=_CORDONING,
     ),
     _count(OVERFILLED, "overfilled nodes", "Nodes with requests above capacity. Omitted if 0."),
@@ -231,7 +232,8 @@ _WORKLOADS: Final = (
         "unavailable_mean",
         "mean unavailable replicas",
         "percent",
-        "The share of desired replicas that were not serving",
+        "The share of the desired replicas that were not serving. A replica serves if it is ready, its node is up, "
+        "and its application has started and does not hang.",
         noun="share of unavailable replicas",
     ),
     Metric(
@@ -267,7 +269,8 @@ _WORKLOADS: Final = (
         "misrouted_traffic_percent",
         "misrouted traffic",
         "percent",
-        "The share of traffic that went to ready pods that did not serve. Not with a `call_graph`.",
+        "The share of traffic that went to pods that were still marked ready, but did not serve. Not with a "
+        "`call_graph`.",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
     Metric(
@@ -400,7 +403,11 @@ _NODE_AUTOSCALING: Final = (
 _SPOT: Final = (
     Metric("cost_spot", "cost of spot nodes (currency units)", "money", "The spot nodes' part of `cost`"),
     Metric("cost_on_demand", "cost of on-demand nodes (currency units)", "money", "The rest of `cost`"),
-    _count("spot_interruptions", "spot interruptions", "Nodes that were warned, or reclaimed while booting"),
+    _count(
+        "spot_interruptions",
+        "spot interruptions",
+        "Spot nodes that got an interruption warning, or that the cloud took back while they booted",
+    ),
     _count("spot_pods_lost", "pods lost to spot interruptions", "Pods that left an interrupted node or stopped on it"),
     _count("spot_pods_killed", "pods killed with a spot node", "Pods that were still on a node at its termination"),
     Metric("spot_work_lost", "work lost to spot interruptions", "s", "The run time that jobs had to repeat"),
@@ -515,14 +522,16 @@ _JOBS: Final = (
         "jain_slowdown",
         "Jain's index of tenant slowdowns",
         "index",
-        "1 if all tenants have the same mean bounded slowdown. NaN if one has none.",
+        "Jain's fairness index of the tenants' mean bounded slowdowns. It is 1 if all are equal, and lower otherwise. "
+        "NaN if a tenant has no slowdown to measure.",
         direction=HIGHER,
     ),
     Metric(
         "jain_share",
         "Jain's index of tenant shares",
         "index",
-        "1 if all tenants have the same mean weighted dominant share. If all jobs complete, it reflects only demand.",
+        "Jain's fairness index of the tenants' mean shares of the cluster. A tenant's share is its largest share of "
+        "any resource, divided by its weight. If all jobs complete, the index reflects only what they asked for.",
         direction=HIGHER,
     ),
     Metric(
@@ -579,8 +588,8 @@ _WORKFLOWS: Final = (
             "workflow_jct",
             "workflow completion time",
             "s",
-            "Last end minus first submission. An unfinished workflow counts until the end of the run, or as infinite "
-            "in a run to completion.",
+            "The time from a workflow's first submission to its last end. An unfinished workflow counts until the end "
+            "of the run, or as infinite in a run to completion.",
         ),
         _JOB_STATISTICS,
         mean=delay_guardrail(LATE_WORKFLOWS),
@@ -696,7 +705,7 @@ _MEASURES: Final = (
         "<name>response_time_throttled_periods_percent",
         "throttled periods behind the <name>response time",
         "percent",
-        "The share of the replicas' periods with work in which a CPU quota ran out",
+        "The share of a replica's busy CPU quota periods in which it reached its CPU limit",
         noun="share of throttled periods behind the <name>response time",
     ),
     Metric(
@@ -739,7 +748,8 @@ _GUARDRAILS: Final = (
         "unserved_replicas_percent",
         "unserved replicas",
         "percent",
-        "`unavailable_mean` without the boot and startup times of initial and scaled-up replicas",
+        "`unavailable_mean` without the time in which initial and newly added replicas start, or wait for a node to "
+        "boot",
         noun="share of unserved replicas",
         guardrail=Guardrail("replicas", UNSERVED_LOAD.loss),
     ),
@@ -760,7 +770,8 @@ _GUARDRAILS: Final = (
     _count(
         "pods_disrupted",
         "running pods evicted or killed",
-        "Evictions, preemptions and kills of working pods on working or spot nodes, apart from rollouts",
+        "Evictions, preemptions and kills of pods that were working, apart from rollouts. Pods on a node that had "
+        "failed do not count, but those on an interrupted spot node do.",
         guardrail=EVICTION,
     ),
     _count(
@@ -799,7 +810,7 @@ _ACTIONS: Final = (
     _count(
         "moves_failed",
         "failed moves",
-        "Moves that evicted a pod, and then lost their target or successor",
+        "Moves that evicted a pod, but whose replacement did not reach the target node",
         guardrail=Guardrail("failed moves", "has {amount} more failed move{s}"),
     ),
     Metric(
@@ -812,7 +823,7 @@ _ACTIONS: Final = (
     _count(
         "resizes_unapplied",
         "resizes not applied",
-        "Sizes that a pod was asked to take and never got",
+        "Resizes of a pod that never took effect",
         guardrail=Guardrail("resizes", "leaves {amount} more resize{s} unapplied"),
     ),
 )
