@@ -1,6 +1,8 @@
 """What speed functions and allocation functions can read about one job."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Protocol
 
 import numpy as np
 
@@ -16,6 +18,27 @@ from k8slab.errors import InputError
 lazy from k8slab.application.jobs.progress import JobProgress
 
 
+class LoopPort(Protocol):
+    """A compiled loop that is calling an allocation function. Its jobs start, stop and end with all their pods.
+
+    The loop keeps the progress of jobs up to date, but the cluster state and the tracker are those of its start.
+
+    active  : the jobs that wait or run
+    ended   : the jobs that have completed since the loop started
+    node_of : int64[P]  the node of each running pod
+    """
+
+    active: set[int]
+    ended: set[int]
+    node_of: Ints
+
+    def request(self, stops: list[int], starts: list[int]) -> None:
+        """Let the loop stop some jobs, and then start others in this order, once the call has returned."""
+
+    def leave(self) -> None:
+        """Bring the cluster state and the tracker up to date. The loop then ends, and Python completes the pass."""
+
+
 class JobInputs(OrderInputs):
     """The inputs of `ActiveJob`, which all jobs of a run share.
 
@@ -26,11 +49,16 @@ class JobInputs(OrderInputs):
     cpu_usage  : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
     cpu_demand : the same without CPU limits
     call_ns    : the time of the current call of a speed or allocation function, or None between calls
+    loop       : set while a compiled loop calls the allocation function. Only the nodes and the requests in `state`
+                 are then valid, so read anything else from `current_state`
+    needed_state : whether `current_state` has been called since the `Allocator` last reset this flag
     """
 
     progress: JobProgress
     read_neighbors = False
     call_ns: int | None = None
+    loop: LoopPort | None = None
+    needed_state = False
 
     def __init__(
         self,
@@ -45,6 +73,20 @@ class JobInputs(OrderInputs):
         self.cpu_usage = cpu_usage
         self.cpu_demand = cpu_demand
         self._clock = clock
+        self.shares = partial(self._current_shares, inputs.shares)
+
+    def current_state(self) -> ClusterStatePort:
+        """Return the cluster state as of now. This ends a compiled loop, because the state is behind it."""
+        self.needed_state = True
+        loop = self.loop
+        if loop is not None:
+            self.loop = None
+            loop.leave()
+        return self.state
+
+    def _current_shares(self, shares: Callable[[], Floats]) -> Floats:
+        self.current_state()
+        return shares()
 
     @property
     def now_ns(self) -> int:  # type: ignore[override]
@@ -106,7 +148,11 @@ class ActiveJob(QueuedJob):
     @property
     def node_rows(self) -> Ints:
         """int64[size]: the row of each running pod's node."""
-        return self._trial[1] if self._trial else self._inputs.state.pod_node[self.pod_rows].astype(np.int64)
+        if self._trial:
+            return self._trial[1]
+        loop = self._inputs.loop
+        node_of = self._inputs.state.pod_node if loop is None else loop.node_of
+        return node_of[self.pod_rows].astype(np.int64)
 
     @property
     def size(self) -> int:
@@ -117,7 +163,8 @@ class ActiveJob(QueuedJob):
     def min_size(self) -> int:
         """The fewest pods with which the job can run."""
         min_count: int = self._table.min_count.item(self._jobs)
-        if min_count == 1:
+        loop = self._inputs.loop
+        if min_count == 1 or (loop is not None and self._jobs in loop.ended):
             return 1
         phases: list[int] = self._inputs.state.pod_phase[self._table.pods_of(self._jobs)].tolist()
         return max(min_count - phases.count(SUCCEEDED), 1)
@@ -132,6 +179,11 @@ class ActiveJob(QueuedJob):
         """The rows of the job's existing pods that are pending or running, whose phase codes are below SUCCEEDED."""
         state = self._inputs.state
         pods = self._table.pods_of(self._jobs)
+        loop = self._inputs.loop
+        if loop is not None and self._jobs in loop.active:
+            return pods
+        if loop is not None and self._jobs in loop.ended:
+            return pods[:0]
         if len(pods) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
             return pods if state.pod_alive.item(pod) and state.pod_phase.item(pod) < SUCCEEDED else pods[:0]
@@ -165,14 +217,14 @@ class ActiveJob(QueuedJob):
     def neighbors(self) -> list[ActiveJob]:
         """The other jobs that run on this job's nodes."""
         self._inputs.read_neighbors = True
-        jobs = self._table.jobs_of(self._inputs.state.pods_on(np.unique(self.node_rows)))
+        jobs = self._table.jobs_of(self._inputs.current_state().pods_on(np.unique(self.node_rows)))
         # A pod that belongs to no job has the job -1.
         return [ActiveJob(self._inputs, job) for job in np.unique(jobs).tolist() if job not in (-1, self._jobs)]
 
     @property
     def gpu_indexes(self) -> list[tuple[int, ...]]:
         """The indexes of each running pod's GPUs on its node. They are empty if GPUs are pooled."""
-        state = self._inputs.state
+        state = self._inputs.current_state()
         return [tuple(np.flatnonzero(units).tolist()) for units in state.pod_devices.amounts[self.pod_rows]]
 
     @property
@@ -236,8 +288,8 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        state = self._inputs.state
-        index = self._inputs.state.schema.index(resource)
+        state = self._inputs.current_state()
+        index = state.schema.index(resource)
         return self._load(index, state.requested[index, self.node_rows], lambda pods: state.pod_request[pods, index])
 
     def usage_load(self) -> Floats:
@@ -247,7 +299,7 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        state = self._inputs.state
+        state = self._inputs.current_state()
         nodes = self.node_rows
         usage = self._inputs.cpu_usage
         pods = state.pods_on(np.unique(nodes))
@@ -261,6 +313,7 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
+        self._inputs.current_state()  # The demand depends on when each pod started.
         demand = self._inputs.cpu_demand(self.pod_rows)
         return np.where(demand > 0, self._inputs.cpu_usage(self.pod_rows) / np.maximum(demand, 1), 1.0)
 

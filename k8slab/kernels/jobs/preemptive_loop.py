@@ -9,6 +9,9 @@ that a pass need not evaluate them. `LoopState.queue` holds all other jobs. In t
 backlog, and `at` is a position among the other jobs. `backlog.before[at]` is the number of backlog jobs that precede
 the job at `at`. `next_open` skips the backlog jobs whose shape has failed in the current visit.
 
+If the queue has an allocation function, a pass calls Python instead, and stops and starts the jobs that its `Answer`
+names. The backlog then stays empty.
+
 `loop_state` defines the terms pass, shape and row, and the letters of the array sizes.
 """
 
@@ -46,6 +49,7 @@ from k8slab.kernels.jobs.loop_state import (
     HEADS,
     NOW,
     QUEUED,
+    SKIP,
     STOPPED,
     UNBOUND,
     Loop,
@@ -68,6 +72,26 @@ SPARED = -1
 TIMER_NS = HEADS
 # A C function that writes the speed of a job that has just been placed to `Work.speed`, unless it fails.
 SetSpeed = Callable[[int], None]
+# A C function that takes the time, calls the allocation function, and fills in `Answer` and the count TIMER_NS.
+Allocate = Callable[[int], None]
+# Indices into `Answer.counts`.
+STOPS = 0  # the jobs to stop, which come first in `Answer.jobs`
+CHANGES = 1  # the jobs to stop or to start; -1 if Python has left no answer for the loop
+APPLIED = 2  # those of them that the loop has stopped or started
+UNPLACED = 3  # under SKIP: the starts of this call that found no nodes
+FIRST_ARRIVAL = 4  # the position of the step's arrivals in the event buffer
+ANSWER_COUNTERS = 5
+
+
+class Answer(NamedTuple):
+    """The jobs that an allocation function stops and starts in one pass.
+
+    jobs   : int64[J]  empty if the queue has no such function
+    counts : int64[ANSWER_COUNTERS]
+    """
+
+    jobs: Ints
+    counts: Ints
 
 
 class Work(NamedTuple):
@@ -120,6 +144,7 @@ class Queue(NamedTuple):
     pods            : int64[P]  scratch for the pods that finish
     left            : int64[R]  the capacity that remains during that filling
     reachable       : int64[R]  the free capacity, plus that of the running jobs after the pass's current job
+    answer          : that of the allocation function, which replaces the order and the timer
     """
 
     order: Program
@@ -131,6 +156,7 @@ class Queue(NamedTuple):
     pods: Ints
     left: Ints
     reachable: Ints
+    answer: Answer
 
 
 @inlined_kernel
@@ -483,8 +509,49 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
 
 
 @no_refcount_kernel
-def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, now_ns: int) -> bool:
-    """End the due jobs, admit the due pods, and make one pass. Return False if a function's value is invalid."""
+def _pass_by_order(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, now_ns: int) -> bool:
+    """Start and preempt jobs by the queue's order, and set the timer. Return False if a function's value is invalid."""
+    state = loop.state
+    counts = state.counts
+    jobs = state.queue[: counts[QUEUED]]
+    if not run_program(queue.order, queue.accounts, jobs, now_ns):
+        return False
+    _sort(queue.order, queue.backlog, work, jobs)
+    safe = _count_safe(queue.backlog, work, jobs)
+    _mark_within_capacity(loop, queue, work, jobs, safe)
+    _start_in_order(loop, placing, queue, work, set_speed, safe, now_ns)
+    is_valid = run_program(queue.timer, queue.accounts, state.queue[: counts[QUEUED]], now_ns)
+    delay_s = _end_pass(loop, queue, work)
+    # An infinite delay means no timer. A delay that is not positive is invalid.
+    if 0 < delay_s < NEVER / 1e9:
+        delay_ns = max(int(np.rint(delay_s * 1e9)), 1)
+        counts[TIMER_NS] = add_time(now_ns, delay_ns)
+    else:
+        counts[TIMER_NS] = NEVER
+    return bool(is_valid and delay_s > 0)
+
+
+@no_refcount_kernel
+def _apply_answer(loop: Loop, placing: Placing, answer: Answer, work: Work, set_speed: SetSpeed, now_ns: int) -> bool:
+    """Stop and start the jobs of an answer. Return False if there is none, or if a job that must start cannot."""
+    counts = answer.counts
+    counts[APPLIED] = 0
+    for job in answer.jobs[: max(counts[CHANGES], 0)]:
+        if counts[APPLIED] < counts[STOPS]:
+            _preempt(loop, placing, work, job, now_ns)
+        elif not _start(loop, placing, work, set_speed, job, now_ns):
+            if loop.jobs.mode != SKIP:
+                return False
+            counts[UNPLACED] += 1
+        counts[APPLIED] += 1
+    return bool(counts[CHANGES] >= 0)
+
+
+@no_refcount_kernel
+def _step(
+    loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, allocate: Allocate, now_ns: int
+) -> bool:
+    """End the due jobs, admit the due pods, and make one pass. Return False if the pass is not complete."""
     state = loop.state
     counts = state.counts
     first_event = counts[EVENTS]
@@ -498,34 +565,35 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
         if state.arrived[job] == loop.jobs.size[job]:
             state.queue[counts[QUEUED]] = job
             counts[QUEUED] += 1
-    jobs = state.queue[: counts[QUEUED]]
-    if not run_program(queue.order, queue.accounts, jobs, now_ns):
+    if queue.answer.jobs.shape[0]:
+        queue.answer.counts[FIRST_ARRIVAL] = first_arrival
+        queue.answer.counts[CHANGES] = -1
+        allocate(now_ns)
+        is_complete = _apply_answer(loop, placing, queue.answer, work, set_speed, now_ns)
+    else:
+        is_complete = _pass_by_order(loop, placing, queue, work, set_speed, now_ns)
+    if not is_complete or counts[STOPPED]:
         return False
-    _sort(queue.order, queue.backlog, work, jobs)
-    safe = _count_safe(queue.backlog, work, jobs)
-    _mark_within_capacity(loop, queue, work, jobs, safe)
-    _start_in_order(loop, placing, queue, work, set_speed, safe, now_ns)
     for pod in arrived:
         if not _is_running(work, loop.jobs.job_of[pod]):
             record_delay(state, pod, now_ns)
-    is_valid = run_program(queue.timer, queue.accounts, state.queue[: counts[QUEUED]], now_ns)
-    delay_s = _end_pass(loop, queue, work)
-    # An infinite delay means no timer. A delay that is not positive is invalid.
-    if 0 < delay_s < NEVER / 1e9:
-        delay_ns = max(int(np.rint(delay_s * 1e9)), 1)
-        counts[TIMER_NS] = add_time(now_ns, delay_ns)
-    else:
-        counts[TIMER_NS] = NEVER
-    return bool(is_valid and delay_s > 0 and not counts[STOPPED])
+    return True
 
 
 @kernel
 def advance(
-    loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, before_ns: int, max_steps: int
+    loop: Loop,
+    placing: Placing,
+    queue: Queue,
+    work: Work,
+    set_speed: SetSpeed,
+    allocate: Allocate,
+    before_ns: int,
+    max_steps: int,
 ) -> None:
     """Simulate the time steps before `before_ns`, while the event buffer has room, and at most `max_steps`.
 
-    The counts NOW and STOPPED are then the time of the last step, and whether a function's value was invalid in it.
+    The counts NOW and STOPPED are then the time of the last step, and whether its pass is not complete.
     """
     counts = loop.state.counts
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
@@ -541,8 +609,9 @@ def advance(
         if now_ns >= before_ns or counts[EVENTS] + 3 * queue.pods.shape[0] > loop.events.pod.shape[0]:
             break
         counts[NOW] = now_ns
-        # A step fails if the order, the timer or a speed has an invalid value. The caller raises the error.
-        if not _step(loop, placing, queue, work, set_speed, now_ns):
+        # If the order, the timer or a speed has an invalid value, the caller raises the error. The caller also
+        # completes the pass of an allocation function.
+        if not _step(loop, placing, queue, work, set_speed, allocate, now_ns):
             counts[STOPPED] = True
             return
     _empty_backlog(queue.backlog, work.position, loop.state.queue, counts)

@@ -26,7 +26,7 @@ from k8slab.domain.runtime.fast_paths import PREEMPTIVE_LOOP
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import backlog, loop_state, preemptive_loop
 from k8slab.kernels.jobs.expressions import Program
-from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, SetSpeed, Work
+from k8slab.kernels.jobs.preemptive_loop import ANSWER_COUNTERS, TIMER_NS, Allocate, Answer, Queue, SetSpeed, Work
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, LoopInputs, skip_arrivals, zeros
@@ -37,14 +37,17 @@ from k8slab.simulation.runtime.world import World
 # The limits of one call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 131_072
 MAX_STEPS: Final = 32_768
+Callback: Final = CFUNCTYPE(None, c_int64)
+_NO_ALLOCATION: Final = Callback(lambda now_ns: None)
 
 
-class _Loaded(NamedTuple):
+class Loaded(NamedTuple):
     """The arguments of `preemptive_loop.advance` that persist between intervals.
 
     queue     : the recorded order and timer, and the loop's scratch arrays
     work      : the progress of each job
     set_speed : the callback with which the loop asks Python for the speed of a job that starts
+    allocate  : the callback for the queue's allocation function, if it has one
     """
 
     loop: loop_state.Loop
@@ -52,6 +55,7 @@ class _Loaded(NamedTuple):
     queue: Queue
     work: Work
     set_speed: SetSpeed
+    allocate: Allocate = _NO_ALLOCATION
 
     @property
     def active_jobs(self) -> Ints:
@@ -77,7 +81,7 @@ class PreemptiveFastForwarder:
         self._order = order
         self._timer = timer
         # The result of `_load`, which is valid while the state has `_version`. None if the loop cannot continue.
-        self._loaded: _Loaded | None = None
+        self._loaded: Loaded | None = None
         self._version = -1
         # An exception from `_set_speed`, which `fast_forward` raises once the loop has returned.
         self._error: BaseException | None = None
@@ -114,6 +118,11 @@ class PreemptiveFastForwarder:
         counts[loop_state.NOW] = -1  # It stays negative if the loop simulates no time step.
         counts[TIMER_NS] = self._scheduler.planned_ns
         self._progress.export_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
+        return self._advance(loaded, before_ns)
+
+    def _advance(self, loaded: Loaded, before_ns: int) -> bool:
+        """Run the loop, and apply its events. Return whether it has simulated a time step."""
+        counts = loaded.loop.state.counts
         active_before = loaded.active_jobs.copy()
         preemptive_loop.advance(*loaded, before_ns, MAX_STEPS)
         if self._error is not None:
@@ -137,7 +146,7 @@ class PreemptiveFastForwarder:
         end_together = table.per_job(np.minimum, lifetime_ns) == table.duration_ns[: table.count]
         return inputs if inputs.handled.all() and end_together.all() else None
 
-    def _load(self) -> _Loaded | None:
+    def _load(self) -> Loaded | None:
         """Read the current state, or return None if the loop cannot continue from it."""
         state = self._world.state
         table = self._scheduler.parts.table
@@ -166,12 +175,12 @@ class PreemptiveFastForwarder:
         loop.state.counts[loop_state.QUEUED] = len(jobs)
         loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=table.count)
         work = self._new_work()
-        return _Loaded(
+        return Loaded(
             loop=loop,
             placing=inputs.new_placing(view, loop.running),
             queue=self._new_queue(work, shapes=len(loop.jobs.shape_bit)),
             work=work,
-            set_speed=CFUNCTYPE(None, c_int64)(partial(self._set_speed, loop.running.node)),
+            set_speed=Callback(partial(self._set_speed, loop.running.node)),
         )
 
     def _set_speed(self, node_of: Ints, job: int) -> None:
@@ -216,13 +225,14 @@ class PreemptiveFastForwarder:
             write_ns=checkpoints.cost_ns,
             start_cost_ns=start_cost_ns,
             restart_cost_ns=restart_cost_ns,
-            saves=checkpoints.saves_on(parts.queue.preemption or "restart"),
+            saves=checkpoints.saves_on(parts.queue.preemption or "suspend"),
             has_speeds=progress.speeds is not None,
         )
 
     def _new_queue(self, work: Work, shapes: int) -> Queue:
         state = self._world.state
         jobs = self._scheduler.parts.table.count
+        allocates = self._scheduler.parts.queue.allocate is not None
         empty_backlog = backlog.Backlog(
             counts=zeros(backlog.COUNTERS),
             jobs=zeros(jobs),
@@ -246,9 +256,10 @@ class PreemptiveFastForwarder:
             pods=zeros(state.pod_count),
             left=zeros(len(state.schema)),
             reachable=zeros(len(state.schema)),
+            answer=Answer(jobs=zeros(jobs if allocates else 0), counts=zeros(ANSWER_COUNTERS)),
         )
 
-    def _apply(self, loaded: _Loaded, active_before: Ints) -> None:
+    def _apply(self, loaded: Loaded, active_before: Ints) -> None:
         """Replay the events into the state, and update the covered controllers.
 
         active_before : the jobs that waited or ran when the interval began
@@ -284,12 +295,15 @@ class PreemptiveFastForwarder:
 
 
 def preemptive_fast_forwarder(
-    world: World, scheduler: JobScheduler, service: PlacementService
+    world: World,
+    scheduler: JobScheduler,
+    service: PlacementService,
+    kind: type[PreemptiveFastForwarder] = PreemptiveFastForwarder,
 ) -> PreemptiveFastForwarder | None:
     """Return the fast-forwarder of a world with a preemptive queue, or None if the run must go step by step."""
     parts = scheduler.parts
     progress = scheduler.progress
-    if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
+    if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]):
         return None
     # The loop needs jobs and their progress accounts. It does not resize elastic jobs, which have a `nominal` size.
     if progress is None or parts.table.nominal.any() or not parts.table.count:
@@ -307,4 +321,4 @@ def preemptive_fast_forwarder(
     timer = record(parts.queue.timer, parts.table)
     if order is None or timer is None:
         return None
-    return PreemptiveFastForwarder(world, scheduler, service, order, timer)
+    return kind(world, scheduler, service, order, timer)

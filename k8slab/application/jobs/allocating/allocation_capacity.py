@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.application.jobs.active_job import ActiveJob
+from k8slab.application.jobs.active_job import ActiveJob, JobInputs
 from k8slab.application.jobs.allocating.amounts import GPUS, dominant_share, request, total, usual_size
 from k8slab.application.jobs.allocating.bids import Bid
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Room, nodes_with_labels
@@ -64,20 +64,17 @@ class Holdings(NamedTuple):
     room     : the rows of the n running pods, with the node and the GPU devices that each pod occupies
     jobs     : int64[n]  the job of each pod
     job_list : `jobs` as a list
-    sizes    : by job, the number of its running pods
     """
 
     room: Room
     jobs: Ints
     job_list: list[int]
-    sizes: dict[int, int]
 
     @classmethod
     def of(cls, parts: QueueParts, pods: Ints) -> Holdings:
         """Return what these running pods hold."""
         jobs = parts.table.job_of[pods]
-        job_list = jobs.tolist()
-        return cls(Room(pods, *parts.model.held(pods)), jobs, job_list, dict(Counter(job_list)))
+        return cls(Room(pods, *parts.model.held(pods)), jobs, jobs.tolist())
 
 
 class Supply:
@@ -114,10 +111,10 @@ class Capacity:
     ----------
     parts : QueueParts
         The state of the queue.
+    inputs : JobInputs
+        The time, and the state of the jobs.
     pod_rows : int64[n]
         The running pods of the jobs.
-    now_ns : int
-        The time.
     previous : Capacity, optional
         The capacity of the previous call, whose values are reused if they still hold.
 
@@ -133,16 +130,26 @@ class Capacity:
         The memory of all nodes together.
     """
 
-    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int, previous: Capacity | None = None) -> None:
+    # What the running pods hold, once `_holdings` has read it.
+    _known_holdings: Holdings | None = None
+
+    def __init__(self, parts: QueueParts, inputs: JobInputs, pod_rows: Ints, previous: Capacity | None = None) -> None:
         # The private attributes are shared with `Allocator`, `Division` and `Profile`.
         model = parts.model
         self._version: int = parts.state.version
         self._needs: PodNeeds = model.needs
-        is_unchanged = previous is not None and previous._version == self._version and previous._needs is self._needs
-        self._holdings: Holdings = previous._holdings if previous and is_unchanged else Holdings.of(parts, pod_rows)
-        self._sizes = self._holdings.sizes
         self._parts = parts
-        self._free = model.without(self._holdings.room)
+        self._inputs = inputs
+        self._pod_rows = pod_rows
+        # By job, the number of its running pods.
+        self._sizes: dict[int, int]
+        # In a compiled loop, pods start and end while the state keeps its version.
+        if previous and inputs.loop is None and previous._version == self._version and previous._needs is self._needs:
+            self._sizes = previous._sizes
+            self._known_holdings = previous._known_holdings
+        else:
+            self._sizes = dict(Counter(parts.table.job_of[pod_rows].tolist()))
+        self._free = model.without(pod_rows) if inputs.loop is None else model.shared_drained()
         self._state = parts.state
         # The jobs that the function has passed to `reject`.
         self._rejected: list[ActiveJob] = []
@@ -154,11 +161,18 @@ class Capacity:
         if supply is None or supply.free is not self._free or supply.needs is not self._needs:
             supply = Supply(parts, self._free, self._needs)
         self._supply: Supply = supply
-        self.now_ns = now_ns
-        self.now_s = now_ns / SECOND_NS
+        self.now_ns = inputs.now_ns
+        self.now_s = self.now_ns / SECOND_NS
         self.cpu = supply.cpu
         self.gpus = supply.gpus
         self.memory_bytes = supply.memory_bytes
+
+    @property
+    def _holdings(self) -> Holdings:
+        self._inputs.current_state()
+        if self._known_holdings is None:
+            self._known_holdings = Holdings.of(self._parts, self._pod_rows)
+        return self._known_holdings
 
     @cached_property
     def nodes(self) -> list[NodeCapacity]:
@@ -202,6 +216,7 @@ class Capacity:
         queued = self._parts.tracker.waiting.get(job.number)
         # `fits_drained` is a cached test of a job as it waits in the queue, on nodes on which no job runs. It gives
         # the answer if all the job's pods wait, the job needs its minimum size, and `_free` is the capacity it tests.
+        # In a compiled loop, the job may have started since, which does not change the answer.
         waits_with_all_pods = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
         if waits_with_all_pods and not labels and model.is_drained(self._free):
             return model.fits_drained(job.number)  # Jobs with the same needs share one cached result.
@@ -265,6 +280,7 @@ class Capacity:
         Bid
             The same object as in the last call, unless the job's pods or the capacity have changed.
         """
+        self._inputs.current_state()
         number = job.number
         waiting = self._parts.tracker.waiting.get(number)
         running = job._inputs.progress.running.get(number)
@@ -322,6 +338,7 @@ class Capacity:
         -------
         Room
         """
+        self._inputs.current_state()
         pods = job.pod_rows
         return Room(pods, *self._parts.model.held(pods))
 

@@ -99,7 +99,7 @@ class Staying(NamedTuple):
     @classmethod
     def until(cls, end_ns: Mapping[int, int], capacity: Capacity) -> Staying:
         """Build the result for the running jobs in `end_ns`, which maps a job's number to its end."""
-        room, job_of_pod, job_list, _ = capacity._holdings
+        room, job_of_pod, job_list = capacity._holdings
         pod_end_ns = np.fromiter(map(end_ns.get, job_list, repeat(_PAST_NS)), np.int64, len(job_of_pod))
         free = capacity._free.copy()
         # At most one event for each pod: UNITS fixed columns, followed by one column for each device.
