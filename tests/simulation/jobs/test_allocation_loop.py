@@ -42,7 +42,7 @@ def read(job, name):
 
 
 class RandomAllocator:
-    """Runs random jobs, and logs one random attribute of the capacity and of each job, also of those that have ended."""
+    """Runs random jobs, and logs a random attribute of the capacity and of each job, also of ended ones."""
 
     def __init__(self, seed):
         self.rng = np.random.default_rng(seed)
@@ -146,7 +146,7 @@ def test_function_that_names_nodes_is_called_from_python():
 @pytest.mark.parametrize("simulate", [run, run_stepwise])
 def test_job_that_does_not_fit_is_an_error_with_its_reason(simulate):
     jobs = trace(*(job(f"j{number}", 10 * number, 15, cores=2 + (number == 40)) for number in range(60)))
-    with pytest.raises(PluginError, match="at 6m 40s: infeasible .* job j40 .* need 3,000 cpu_milli, .* leave 2,000"):
+    with pytest.raises(PluginError, match=r"at 6m 40s: infeasible .* job j40 .* need 3,000 cpu_milli, .* leave 2,000"):
         simulate(nodes(4), jobs, queue=QueuePolicy(allocate=run_all))
 
 
