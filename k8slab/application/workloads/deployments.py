@@ -4,9 +4,9 @@ The functions take the sizes and the available pods of the ReplicaSets, oldest f
 follow kube-controller-manager's pkg/controller/deployment.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
@@ -169,14 +169,16 @@ class Deployments(Reconciler):
         """Shrink the ReplicaSets to their sizes, and count their remaining pods."""
         workloads = self._workloads
         active = workloads.active(owner)
-        existing = Counter(workloads.revisions(active))
-        surplus = existing - Counter(dict(zip(names, sizes, strict=True)))
-        if surplus:
+        revisions = workloads.revisions(active)
+        size_of = dict(zip(names, sizes, strict=True))
+        surplus = {name: revisions.count(name) - size_of.get(name, 0) for name in dict.fromkeys(revisions)}
+        if max(surplus.values(), default=0) > 0:
             ordered = workloads.deletion_order(owner, active, now_ns)
-            revisions = np.array(workloads.revisions(ordered))
-            deleted = np.concatenate([ordered[revisions == name][:count] for name, count in surplus.items()])
-            workloads.replace_pods(owner, deleted, now_ns)
+            ordered_revisions = np.array(workloads.revisions(ordered))
+            deleted = [ordered[ordered_revisions == name][:count] for name, count in surplus.items() if count > 0]
+            workloads.replace_pods(owner, np.concatenate(deleted), now_ns)
             active = workloads.active(owner)
-            existing -= surplus
-        available = Counter(workloads.revisions(active[workloads.available_ns(owner, active) <= now_ns]))
-        return _PodCounts([existing[name] for name in names], [available[name] for name in names])
+            revisions = workloads.revisions(active)
+        is_available = workloads.available_ns(owner, active) <= now_ns
+        available = list(compress(revisions, is_available.tolist()))
+        return _PodCounts([revisions.count(name) for name in names], [available.count(name) for name in names])

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from functools import cached_property
 from typing import Any, Final
 
 import numpy as np
@@ -252,7 +253,7 @@ class Updater:
         self._sink = sink
         self._applied = applied
         self._due = deque(sorted(updates, key=lambda update: duration_ns(update.at)))
-        self.last_ns = duration_ns(self._due[-1].at) if self._due else 0
+        self.last_ns = self._due_ns[-1] if self._due else 0
         self.replaced: list[tuple[str, Rollout, RolloutStatus]] = []
         specs: dict[str, WorkloadSpec] = {}
         # Apply all updates to copies of the specs now, so that a mistake is reported before the run.
@@ -261,10 +262,15 @@ class Updater:
                 spec = specs.get(update.workload) or workloads.spec(workloads.owner(update.workload))
                 specs[update.workload] = _updated(spec, update, workloads)
 
+    @cached_property
+    def _due_ns(self) -> deque[int]:
+        """The time of each update in `_due`."""
+        return deque(duration_ns(update.at) for update in self._due)
+
     def next_ns(self, now_ns: int) -> int | None:
         if self.is_held is not None and self.is_held(now_ns):
             return None
-        times = [duration_ns(self._due[0].at)] if self._due else []
+        times = [self._due_ns[0]] if self._due else []
         if self._applied:
             times.append(_APPLIED_NS)
         return min(times, default=None)
@@ -276,7 +282,8 @@ class Updater:
                 self._workloads.update(owner, spec, now_ns, restart=True)
                 self._workloads.scale(owner, spec.replicas)
             self._applied = ()
-        while self._due and duration_ns(self._due[0].at) <= now_ns:
+        while self._due and self._due_ns[0] <= now_ns:
+            self._due_ns.popleft()
             update = self._due.popleft()
             try:
                 self._apply(update, now_ns)
