@@ -1,7 +1,6 @@
 """The warnings that decide how to read a result. They go below its table and saved figures, and into its methods."""
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import filterfalse
 from pathlib import Path
@@ -65,12 +64,12 @@ def kinds_of(messages: Iterable[str]) -> dict[str, str]:
     >>> kinds_of(["2 pods left", "1 pod left", "'t-50' is late"])
     {'2 pods left': '#pod left (1)', '1 pod left': '#pod left (2)', "'t-50' is late": "'t-50' is late (1)"}
     """
-    counts: Counter[str] = Counter()
+    counts: dict[str, int] = {}  # Sweeps call this for each run, and a Counter is slow to create.
     kinds = {}
     for message in dict.fromkeys(messages):
         pattern = _NAME_OR_AMOUNT.sub(lambda match: match[1] or f"#{match[2] or ''}", message)
         pattern = re.sub(r"(?<= at )#(?:, #)*(?: ?and #(?:more)?)?", "#", pattern)  # A list of times counts as one.
-        counts[pattern] += 1
+        counts[pattern] = counts.get(pattern, 0) + 1
         kinds[message] = f"{pattern} ({counts[pattern]})"
     return kinds
 

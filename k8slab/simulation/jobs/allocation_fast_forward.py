@@ -158,7 +158,7 @@ class AllocationFastForwarder(PreemptiveFastForwarder):
 def _arrivals_of_last_step(loaded: Loaded) -> Ints:
     events = loaded.loop.events
     step = slice(loaded.queue.answer.counts[FIRST_ARRIVAL], loaded.loop.state.counts[loop_state.EVENTS])
-    return events.pod[step][events.event_type[step] == ADDED]
+    return events.pod[step].compress(events.event_type[step] == ADDED)
 
 
 def allocation_fast_forwarder(
