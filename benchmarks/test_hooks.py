@@ -211,7 +211,7 @@ def test_allocation_function():
 
     ours = job_total(table, "jct_s", queue=k8slab.QueuePolicy(allocate=shortest_first))
     text = f"Replay {len(table):,} jobs on {GPUS} GPUs with an allocation function"
-    publish_own_algorithm(BY_HAND, text, *best_times(ours, by_hand), limit=80)
+    publish_own_algorithm(BY_HAND, text, *best_times(ours, by_hand), limit=50)
 
 
 @pytest.mark.published

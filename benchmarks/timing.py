@@ -37,13 +37,15 @@ def once(job):
 
 
 def cpu(job):
-    """Time a job: the best of up to three runs, which stop after a second in total.
+    """Time a job: the best of up to three runs, which stop after five seconds in total.
+
+    A first run can build what the later ones reuse, so the two jobs of a ratio should both be short enough to repeat.
 
     The job returns its answer as a text or a frame, or a function that computes the answer outside the timing.
     """
     times = []
     gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
-    while len(times) < sized(3, 1) and sum(times) < 1:
+    while len(times) < sized(3, 1) and sum(times) < 5:
         result, seconds = once(job)
         times.append(seconds)
     result = result() if callable(result) else result
