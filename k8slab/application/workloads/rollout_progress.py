@@ -51,9 +51,10 @@ def record_progress(workloads: WorkloadPods, reconciler: Reconciler, owner: int,
     """
     spec = workloads.spec(owner)
     active_rows = workloads.active(owner)
-    status = rollout_status(workloads, reconciler, owner, workloads.pods(owner), now_ns)
+    rows = workloads.pods(owner)
+    status = rollout_status(workloads, reconciler, owner, rows, now_ns)
     # As in Kubernetes, only a StatefulSet's rollout waits for terminating pods. On a dead node, they may never go.
-    if spec.kind != "StatefulSet":
+    if spec.kind != "StatefulSet" and len(active_rows) < len(rows):
         status = status._replace(old=_count(~workloads.is_updated(owner, active_rows)))
     after = rollouts.with_progress(before, status, reconciler.desired(owner), spec.strategy, now_ns)
     if after is not before:
