@@ -2,12 +2,14 @@
 
 import shlex
 
+import pytest
 from typer.testing import CliRunner
 
 from k8slab.cli import app
 from tests.support.documentation import blocks, read, stripped_lines, write_files
 
 
+@pytest.mark.long
 def test_annotated_answer_is_what_the_command_prints(tmp_path, monkeypatch, undrawn):
     examples = blocks(read("docs/guides/what-if.md"))
     (command,) = [block for block in examples if block.language == "console" and block.output]
