@@ -128,6 +128,8 @@ class RedisConsensus:
 
     On SQLite, a leader that is paused during its commit holds the file's lock and delays the takeover, so use
     PostgreSQL.
+
+    If several SQL databases share one Redis server, give the orchestrators of each database their own `cluster`.
     """
 
     def __init__(

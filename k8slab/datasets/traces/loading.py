@@ -143,6 +143,8 @@ def load_trace(
     - "alibaba-dlrm", "huawei" and "google-2011": a job that outlasts the trace never ends. "google-2011" drops the
       tasks that are not scheduled within the file.
 
+    A job does not wait for a parent that was skipped when the file was read, or that `Trace.select` left out.
+
     Examples
     --------
     >>> import io

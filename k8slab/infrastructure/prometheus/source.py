@@ -146,7 +146,8 @@ class PrometheusSource:
         Raises
         ------
         InputError
-            If the query or range is invalid, or if the result is empty, incomplete or has several series.
+            If the query or range is invalid, or if the result is empty, incomplete or has several series. A result is
+            incomplete if it has a warning that does not start with "PromQL", as Thanos gives when storage is down.
         StoreUnavailable
             If the server cannot be reached, fails or does not answer in time.
         AccessDenied

@@ -43,11 +43,13 @@ class CallGraph:
           of the users' requests.
 
         A reply of Jaeger's ``/api/dependencies``, or of an instant query of Istio's metrics, is a table of totals.
+        Jaeger's rows from a service to itself are skipped, because they count spans within a call.
     cpu_time : str, float or mapping
         The mean CPU time of one call, such as "8ms", or in seconds.
     rate : float, pandas.Series, RecordedLoad, path or mapping
         The requests per second, which arrive as a Poisson process. A pandas Series is indexed by time, and each value
-        holds until the next. With several kinds of request, pass a mapping by kind.
+        holds until the next. With several kinds of request, pass a mapping by kind. A heading that names a count, such
+        as "RequestCount", is refused, and a neutral one, such as "value", is read as per second.
     goal : str, float or mapping
         A request misses the goal if it takes longer, or fails. It can be a mapping by kind.
     timeout : str, float or mapping, default "30s"
@@ -73,6 +75,11 @@ class CallGraph:
     ------
     InputError
         If an argument is invalid, or the calls form a cycle. `Simulation` raises it if a service has no workload.
+
+    Notes
+    -----
+    A service of a graph cannot also have a `ResponseTime`. Neither can it have a `load` or a recorded CPU usage,
+    because its calls decide what it uses.
 
     Examples
     --------
