@@ -1,4 +1,8 @@
-"""Copy one function with global and closure variables of its own. `frozen_code` copies whole settings with these."""
+"""Copy one function with global and closure variables of its own. `frozen_code` copies whole settings with these.
+
+A function that calls `eval` or a method named `query`, as in pandas, can read any variable by a computed name. It gets
+no such copy, so an earlier result follows its later edits, with a warning.
+"""
 
 import builtins
 import functools

@@ -1,4 +1,8 @@
-"""Count a node's silence only while this process listens for heartbeats."""
+"""Count a node's silence only while this process listens for heartbeats.
+
+An interruption is a start, an election as leader, a failed step, or a pause of over 10 s. An exception in a user's
+controller or plugin is none, and neither is a jump of a `VirtualClock`.
+"""
 
 from bisect import bisect_right
 from typing import Final, NamedTuple

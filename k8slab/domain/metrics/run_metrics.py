@@ -248,14 +248,14 @@ _WORKLOADS: Final = (
         "unavailable_after_start_mean",
         "mean unavailable replicas after the first start",
         "percent",
-        "`unavailable_mean` if the initial replicas count as serving while they start",
+        "Like `unavailable_mean`, but the initial replicas count as serving while they start",
         noun="share of unavailable replicas after the first start",
     ),
     Metric(
         "overload_after_start_percent",
         "CPU demand above requests after the first start",
         "percent",
-        "`overload_percent` if the initial replicas count as serving while they start",
+        "Like `overload_percent`, but the initial replicas count as serving while they start",
     ),
     Metric(
         "unrequested_load_percent",
@@ -531,7 +531,8 @@ _JOBS: Final = (
         "Jain's index of tenant shares",
         "index",
         "Jain's fairness index of the tenants' mean shares of the cluster. A tenant's share is its largest share of "
-        "any resource, divided by its weight. If all jobs complete, the index reflects only what they asked for.",
+        "any resource, divided by its weight. If all jobs complete, each tenant gets all that it asked for under any "
+        "policy, so compare policies by `jain_slowdown` instead.",
         direction=HIGHER,
     ),
     Metric(
@@ -698,7 +699,8 @@ _MEASURES: Final = (
         "<name>response_time_unchecked_percent",
         "requests outside the checked range of the <name>response time model",
         "percent",
-        "The share of requests for which the queueing model is less accurate",
+        "The share of requests that arrived under conditions in which the reporter's queueing model is less accurate, "
+        "such as a utilization above 85 %",
         noun="share of requests outside the checked range of the <name>response time model",
     ),
     Metric(
@@ -712,14 +714,14 @@ _MEASURES: Final = (
         "<name>response_time_p99_low",
         "lowest likely p99 <name>response time",
         "ms",
-        "How low the p99 could be if you did not give the reporter `sigma` (the spread of the CPU times) or "
-        "`balancer`. It is the lowest p99 over their usual values.",
+        "The low end of the p99's likely range. The p99 depends on how much the CPU times vary (`sigma`) and on the "
+        "load balancer (`balancer`). The range covers the usual values of those that you did not give the reporter.",
     ),
     Metric(
         "<name>response_time_p99_high",
         "highest likely p99 <name>response time",
         "ms",
-        "How high the p99 could be in the same case",
+        "The high end of that range",
     ),
     Metric("energy", "energy", "kWh", "The energy that the nodes used"),
     Metric("carbon", "carbon", "kg CO2e", "The emissions of the energy. Only with a carbon intensity."),
@@ -868,7 +870,7 @@ METRIC_GROUPS: Final = (
     MetricGroup("Users' requests", "Runs with a `call_graph` have these metrics.", _END_TO_END),
     MetricGroup(
         "Response time, energy and traffic",
-        "The reporters `ResponseTime`, `Energy` and `Traffic` add these metrics.",
+        "The [reporters](../guides/measures.md) `ResponseTime`, `Energy` and `Traffic` add these metrics.",
         _MEASURES,
     ),
     MetricGroup(

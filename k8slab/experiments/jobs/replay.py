@@ -83,7 +83,9 @@ def replay(
         be given in either order, so `replay(cluster, trace)` reads like `Simulation(cluster, trace)`.
     queues : str, QueuePolicy or callable, or a sequence or mapping of these, optional
         The queue policies, by default "fcfs" and "easy"; see `Simulation`. The keys of a mapping name them. In a
-        sequence, different policies with the same name are numbered.
+        sequence, different policies with the same name are numbered. Do not confuse this with the setting `queue`:
+        with `kueue`, ``queue="sjf"`` orders the jobs that Kueue admits, whereas ``queues=["sjf"]`` adds a run
+        without Kueue.
     kueue : Kueue or path, or a sequence or mapping of these, default ()
         Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
         The jobs that they admit start in the order of `queue`, as in `Simulation`. Without a `cluster`, the pool is as

@@ -6,6 +6,12 @@ types (the "samples") show how this cluster sets its pod limits and reserves res
 
 On AWS, each pod needs an address of a network interface, so the interfaces of a type limit its pods. A managed node
 group of EKS also caps the pod limit at 110 or 250.
+
+Each property of a new node comes from a dump's node of the same type, or else from the catalog, or else from the
+provider's rule: the type's name for the architecture, the network interfaces for the pod limit on EKS, and the
+reservation of EKS, GKE or AKS for CPU and memory. The last resorts are amd64, the dump's lowest pod limit, and the
+reservation of the dump's node of the nearest size. If the dump's nodes hold fewer pods than the provider's rule gives,
+as with custom networking, new nodes do too.
 """
 
 import math

@@ -1,4 +1,9 @@
-"""The settings that can have no effect on a simulation, which are refused unless a comparison shares them."""
+"""The settings that can have no effect on a simulation, which are refused unless a comparison shares them.
+
+A setting that loses its effect in a copy from `Simulation.replaced`, or in a Gymnasium environment, is not refused
+either, and `methods()` omits it. Unused `priority_classes` are never refused, and nor are the priorities of pods under
+a batch policy that does not read them.
+"""
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

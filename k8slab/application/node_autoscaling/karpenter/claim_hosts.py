@@ -4,6 +4,9 @@ A NodeClaim is a node to launch whose instance type and zone are still open. Fil
 the snapshot stands in for a claim with several nodes, called its hosts. A selector class is a set of pods that all
 label selectors treat alike. A layout numbers the values of a topology key: `layout.slot` has each node's number, or 0
 if the node does not count.
+
+Until a claim has one zone, its pods count in all its possible zones for anti-affinity, and in none for affinity and
+topology spread. Among equally good zones for a spread, k8slab takes the first, whereas Karpenter takes a random one.
 """
 
 from collections import defaultdict

@@ -1,4 +1,9 @@
-"""The rules of consolidation that differ between the releases of Karpenter."""
+"""The rules of consolidation that differ between the releases of Karpenter.
+
+Releases that order nodes by price per disruption cost count only the pods that would have to move. The others count all
+pods, and the cost shrinks to 0 as the node approaches `expireAfter`. Before 1.14, a node takes the pods of a
+consolidated node even if its own `consolidateAfter` has not passed. Other differences are not modeled.
+"""
 
 import re
 from typing import Final, NamedTuple

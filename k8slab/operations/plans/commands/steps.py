@@ -1,4 +1,8 @@
-"""The steps of a plan. Each has the lines that an operator runs, and the same action on a simulated cluster."""
+"""The steps of a plan. Each has the lines that an operator runs, and the same action on a simulated cluster.
+
+A drain, a move or a rollout waits for at least 30 minutes, and for at least twice the sum of its simulated time and its
+pods' probe delays and grace periods.
+"""
 
 import json
 import shlex

@@ -1,4 +1,7 @@
-"""Find the current nodes that can stay in place of new nodes of the same kind."""
+"""Find the current nodes that can stay in place of new nodes of the same kind.
+
+Such a node is replaced only if keeping it fails the verification, or the check that the pods survive a loss.
+"""
 
 from collections import Counter, defaultdict
 

@@ -1,6 +1,9 @@
 """Find when the pods of a history ran, so that a replay has at least as many.
 
 Deployments and StatefulSets are scaled. Other pods that the dump lacks get a "stand-in": a Deployment without replicas.
+
+A recorded pod without a template in the dump requests its peak usage. A pod and its replacement count as one pod if
+they overlap for up to ten minutes.
 """
 
 import math

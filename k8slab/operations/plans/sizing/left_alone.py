@@ -1,4 +1,10 @@
-"""Decide which requests stay as they are: a plan changes only what was measured, and what its patches reach."""
+"""Decide which requests stay as they are: a plan changes only what was measured, and what its patches reach.
+
+A patch does not reach the workloads of operators, Jobs, injected containers, workloads with an active
+VerticalPodAutoscaler, or pods that differ from their template. Samples must cover 20 % of the queried period or of the
+file's time span, and each pod of a StatefulSet needs that much on its own. A request also stays if a smaller one would
+hold an HPA at its maximum: for 5 % of the time with CPU, or at any time with memory.
+"""
 
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase

@@ -1,4 +1,7 @@
-"""Choose the periods of a history in which a replay runs the HPAs."""
+"""Choose the periods of a history in which a replay runs the HPAs.
+
+They are the busiest 24 hours, and the time around each workload's peak.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

@@ -1,4 +1,8 @@
-"""What a dump can tell about applied HorizontalPodAutoscalers and KEDA ScaledObjects, although it has no load."""
+"""What a dump can tell about applied HorizontalPodAutoscalers and KEDA ScaledObjects, although it has no load.
+
+A snapshot lacks the triggers of a ScaledObject, so it cannot show whether a manifest changes them. If an applied
+ScaledObject keeps its workload and its minimum, and that minimum is above zero, it is tested at its maximum.
+"""
 
 import json
 import math

@@ -1,4 +1,8 @@
-"""Find the manifests that equal an existing object. They change nothing, so their kind need not be modeled."""
+"""Find the manifests that equal an existing object. They change nothing, so their kind need not be modeled.
+
+The comparison ignores the status, known defaults, and the bookkeeping of Helm, Argo CD, Flux and kubectl. A hook always
+counts as a change, because it runs again. So does a certificate that a chart generates on each rendering.
+"""
 
 from base64 import b64encode
 from collections import Counter

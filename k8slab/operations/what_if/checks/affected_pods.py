@@ -1,6 +1,10 @@
 """Report what acts on the pods that a change creates and is not simulated: queues, other schedulers and admission.
 
 These checks cover the replacements of evicted pods as well as the pods of applied manifests.
+
+A new pod is not evaluated if its scheduler is not simulated, if it has a scheduling gate, or if it belongs to a queue
+of Volcano, KAI, Run:ai, YuniKorn, Koordinator or Armada. The same holds if the dump lacks the objects of its volumes or
+devices, or if the change turns on sidecar injection or resizes the sidecar, and no running pod shows the result.
 """
 
 import re

@@ -1,4 +1,8 @@
-"""Check manifests against the quotas on kinds that a dump does not hold in full, such as ConfigMaps and Secrets."""
+"""Check manifests against the quotas on kinds that a dump does not hold in full, such as ConfigMaps and Secrets.
+
+An applied object that the dump lacks may already exist in the cluster. If it would exceed a quota as a new object, the
+change is therefore not evaluated.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable

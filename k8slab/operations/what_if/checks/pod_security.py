@@ -1,4 +1,7 @@
-"""The latest Pod Security Standards, which the API server enforces in namespaces that have a label for it."""
+"""The latest Pod Security Standards, which the API server enforces in namespaces that have a label for it.
+
+A dump does not show the exemptions from a standard, so none apply.
+"""
 
 from collections.abc import Iterator
 from typing import Final

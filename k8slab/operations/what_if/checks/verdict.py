@@ -1,4 +1,12 @@
-"""Decide which of the notices that a change causes rule out an ok answer."""
+"""Decide which of the notices that a change causes rule out an ok answer.
+
+Besides unknown kinds and unmodeled fields, these parts of a change are not evaluated: a webhook or an admission policy
+whose rules match a modeled kind; a VerticalPodAutoscaler in a mode other than Off; a NodePool, unless Karpenter is
+simulated and replaces all nodes that no longer match it; a new ScaledObject with a trigger other than cpu and memory,
+or whose workload already has an autoscaler; new replicas for a workload that KEDA scales; an update of a running custom
+workload other than an Argo Rollout; and a new PriorityClass that is the global default. The other modules of this
+package describe further cases.
+"""
 
 from collections.abc import Iterable
 from typing import Final

@@ -1,4 +1,10 @@
-"""Ask the API server which webhooks and policies read the labels that a change gives to a Namespace."""
+"""Ask the API server which webhooks and policies read the labels that a change gives to a Namespace.
+
+Without a dry run, a changed label or annotation is not evaluated if its key has a domain or the word "inject", except
+for the keys of deployment tools. A dry run clears a label that nothing reads: no webhook, admission policy, network
+policy, Gateway, policy of Kyverno or Gatekeeper, or pod affinity. It never clears the labels of Kubernetes, OpenShift,
+service meshes and queue schedulers, which read them in their own code.
+"""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,4 +1,7 @@
-"""Send one pod of each controller that a change makes create pods, and record what admission does to it."""
+"""Send one pod of each controller that a change makes create pods, and record what admission does to it.
+
+The replacements of pods that a drain, a lost node or a restart removes are not sent.
+"""
 
 from collections.abc import Collection, Iterator
 from typing import Any, Final

@@ -5,6 +5,8 @@ A backend is what a Service reads of a pod: its labels and its named ports.
 As in the EndpointSlice controller, a pod serves a port if the selector matches it and, for a named targetPort, one of
 its containers has a port of that name and protocol. A pod that only waits for a node or a quota counts as an endpoint,
 because it has a finding of its own.
+
+If an operator has added labels to the running pods, it is assumed to add them to the new pods too.
 """
 
 from collections import defaultdict

@@ -1,6 +1,12 @@
 """Find the pods that require a key which an applied Secret or ConfigMap, or a ConfigMap of the dump, lacks.
 
 The kubelet starts no container of such a pod. A pod that already runs fails when it is next restarted or replaced.
+
+The check covers environment variables, volume `items` and projected volumes that are not `optional`. If the existing
+version of an applied object is unknown, the object has only the keys of its manifest.
+
+A snapshot keeps the required keys only for controllers, and so does the reader of JSON files of 8 MiB or more. With
+such a dump, a pod without a controller is not checked.
 """
 
 from collections import defaultdict

@@ -3,6 +3,8 @@
 `kubectl apply` and Helm remove `replicas` if only the previous manifest had it, and the API server then sets it to 1.
 A manifest that keeps the field overwrites the autoscaler's count. Kubernetes describes both cases under "Migrating
 Deployments and StatefulSets to horizontal autoscaling". Without an autoscaler, the new count is meant to stay.
+
+A reset to 1 replica therefore gives only a notice for a workload that has no autoscaler.
 """
 
 from collections.abc import Iterator

@@ -2,6 +2,9 @@
 
 Karpenter compares a node's labels with the pool's requirements, and a hash of the pool's other template fields with the
 hash at the node's launch.
+
+That hash is the node's annotation karpenter.sh/nodepool-hash. A change to a NodeClass counts only if the dump's
+NodeClaim already has the condition Drifted.
 """
 
 from collections.abc import Iterable
