@@ -33,10 +33,11 @@ class Headline(IntEnum):
 class Question(StrEnum):
     """The sections with all other rows, in order. The first is on docs/performance.md, and the rest on its details."""
 
-    OWN_ALGORITHM = "Your own algorithm"
+    OWN_ALGORITHM = "How fast will my algorithm run?"
     DURATION = "How long does my study take?"
     FIRST_ANSWER = "How long does the first answer take?"
     SECOND_RUN = "How long do the first and the second run of a study take?"
+    NEW_PROCESS = "How close to the full speed does a new process get?"
     GROWTH = "How does the time grow?"
     CHANGE = "What does one change cost?"
     DUMP = "How long does a question about a generated dump of 300 nodes take?"
@@ -125,9 +126,14 @@ def publish_against_scan(case: str, seconds: float, scan_s: float, *, limit: flo
     _publish(Figure(Question.SCAN, case, seconds, scan_s, limit))
 
 
-def publish_own_algorithm(peer: str, case: str, seconds: float, peer_s: float, *, limit: float) -> None:
-    """Publish the time of a study with a user's algorithm, and its ratio to the time of a peer."""
-    _publish(Figure(Question.OWN_ALGORITHM, case, seconds, peer_s, limit, peer))
+def publish_own_algorithm(case: str, seconds: float, by_hand_s: float, *, limit: float) -> None:
+    """Publish the time of a study with a user's algorithm, and its ratio to the time of a minimal loop by hand."""
+    _publish(Figure(Question.OWN_ALGORITHM, case, seconds, by_hand_s, limit))
+
+
+def publish_new_process(peer: str, case: str, seconds: float, peer_s: float, *, limit: float) -> None:
+    """Publish the time of a study in a new process, and its ratio to the time of another process."""
+    _publish(Figure(Question.NEW_PROCESS, case, seconds, peer_s, limit, peer))
 
 
 @contextmanager

@@ -8,6 +8,13 @@ from benchmarks.recording import PASSED
 
 MISS: Final = "**misses**"
 FAILURES: Final = "Which other benchmarks did not pass?"
+# The text between the heading and the table of users' algorithms.
+OWN_ALGORITHM_TEXT: Final = """\
+A simulation runs in a compiled loop for as long as it can, and calls your function from there. Each row compares it
+with a minimal loop in Python that was written for that one study. That loop gives the same or nearly the same answer,
+but it models nothing else, and records no events or metrics.
+
+"""
 
 
 def headlines(figures: Sequence[Figure]) -> str:
@@ -26,7 +33,8 @@ def sections(figures: Sequence[Figure]) -> str:
     text = ""
     for question in Question:
         if table := table_of([figure for figure in figures if figure.question == question and not figure.headline]):
-            text += f"\n## {question}\n\n{table}"
+            introduction = OWN_ALGORITHM_TEXT if question == Question.OWN_ALGORITHM else ""
+            text += f"\n## {question}\n\n{introduction}{table}"
     return text
 
 
@@ -37,7 +45,7 @@ def table_of(figures: Sequence[Figure]) -> str:
 
 def failures(outcomes: Mapping[str, str], figures: Sequence[Figure]) -> str:
     """Return a section on the benchmarks that did not pass, except for those whose row already shows the miss."""
-    shown = {PASSED, *(figure.miss for figure in figures if figure.miss)}
+    shown = {PASSED, *(figure.miss for figure in figures if _shows_miss(figure))}
     rows = [
         {"Benchmark": f"`{name.removeprefix('benchmarks/')}`", "Result": outcome}
         for name, outcome in sorted(outcomes.items())
@@ -52,6 +60,8 @@ def _cells(figure: Figure) -> dict[str, str]:
     base = _seconds(figure.base_s)
     ratio = f"{figure.seconds / figure.base_s:.1f}"
     if figure.question == Question.OWN_ALGORITHM:
+        return {"Study": figure.case, "k8slab": time, "Times as long as the minimal loop": ratio}
+    if figure.question == Question.NEW_PROCESS:
         return {"Study": figure.case, "k8slab": time, "Compared with": figure.peer, "Ratio": ratio}
     if figure.question == Question.SCAN:
         return {"Input and policy": figure.case, "k8slab": time, "The scan": base}
@@ -78,8 +88,13 @@ def _peer_cells(figure: Figure) -> dict[str, str]:
     return {"Task": figure.case, "k8slab": _time(figure), "Compared with": figure.peer, "Its time": peer_time}
 
 
+def _shows_miss(figure: Figure) -> bool:
+    """Return whether a row is marked as a miss. The limits guard against regressions, so users' rows never are."""
+    return bool(figure.miss) and not is_for_users(figure)
+
+
 def _time(figure: Figure) -> str:
-    miss = f" ({MISS} its limit of {_seconds(figure.limit * figure.base_s)})" if figure.miss else ""
+    miss = f" ({MISS} its limit of {_seconds(figure.limit * figure.base_s)})" if _shows_miss(figure) else ""
     return _seconds(figure.seconds) + miss
 
 

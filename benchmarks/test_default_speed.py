@@ -16,7 +16,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.figures import publish_own_algorithm
+from benchmarks.figures import publish_new_process
 from benchmarks.measuring import digest
 from benchmarks.sizes import SMALL, check_answer, sized
 from benchmarks.test_own_algorithms import cluster_of, near_mean, stream, under_kube_default
@@ -67,7 +67,7 @@ def test_fourth_process_with_default_settings(case, limit):
     assert {run[1] for run in runs} == {answer}
     check_answer(answer)
     text = f"{CASES[case]}, as a new installation's fourth process with default settings"
-    publish_own_algorithm("A process with compiled kernels", text, runs[-1][0], compiled_s, limit=limit)
+    publish_new_process("A process with compiled kernels", text, runs[-1][0], compiled_s, limit=limit)
 
 
 @pytest.mark.parametrize(("case", "limit"), [("usage", 1.3), ("deployments", 2.3)])
@@ -75,4 +75,4 @@ def test_compiled_route_against_a_stream(case, limit):
     seconds, answer = compiled(case)
     check_answer(answer)
     text = f"{CASES[case]}, in a new process"
-    publish_own_algorithm(CASES["stream"], text, seconds, compiled("stream")[0], limit=limit)
+    publish_new_process(CASES["stream"], text, seconds, compiled("stream")[0], limit=limit)

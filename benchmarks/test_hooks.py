@@ -15,7 +15,7 @@ import k8slab
 from benchmarks.figures import publish_own_algorithm
 from benchmarks.measuring import cpu_seconds, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
-from benchmarks.test_own_algorithms import BY_HAND, NODE_MILLI, best_times, cluster_of, final_nodes, named, stream
+from benchmarks.test_own_algorithms import NODE_MILLI, best_times, cluster_of, final_nodes, named, stream
 from k8slab import simulation as sim
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from tests.support.simulation.timed import decline
@@ -89,7 +89,7 @@ def test_batch_policy(scale, load, every_s):
     times = best_times(simulate(nodes, table, policy=policy), partial(rounds_by_hand, table, nodes, every_s))
     period = f" every {every_s} s" if every_s else ""
     text = f"Simulate {len(table):,} pods on {nodes:,} nodes at {100 * load:.0f} % load with a batch policy{period}"
-    publish_own_algorithm(BY_HAND, text, *times, limit=12)
+    publish_own_algorithm(text, *times, limit=12)
 
 
 def first_fit_by_hand(table, nodes, delay_s):
@@ -115,7 +115,7 @@ def test_schedulers(scale):
     ours = simulate(nodes, table, policy="first-fit", schedulers=sim.Schedulers(count=4, decision_time=5e-5))
     times = best_times(ours, partial(first_fit_by_hand, table, nodes, lambda *_: 5e-5))
     text = f"Simulate {len(table):,} pods on {nodes:,} nodes with four schedulers that take time"
-    publish_own_algorithm(BY_HAND, text, *times, limit=8)
+    publish_own_algorithm(text, *times, limit=8)
 
 
 @pytest.mark.published
@@ -136,7 +136,7 @@ def test_image_pulls(scale):
 
     ours = simulate(nodes, table, policy="first-fit", start_delays=sim.ImagePulls("500M", "50M"))
     text = f"Simulate {len(table):,} pods on {nodes:,} nodes that pull images"
-    publish_own_algorithm(BY_HAND, text, *best_times(ours, by_hand), limit=20)
+    publish_own_algorithm(text, *best_times(ours, by_hand), limit=20)
 
 
 @pytest.mark.parametrize(
@@ -211,7 +211,7 @@ def test_allocation_function():
 
     ours = job_total(table, "jct_s", queue=k8slab.QueuePolicy(allocate=shortest_first))
     text = f"Replay {len(table):,} jobs on {GPUS} GPUs with an allocation function"
-    publish_own_algorithm(BY_HAND, text, *best_times(ours, by_hand), limit=50)
+    publish_own_algorithm(text, *best_times(ours, by_hand), limit=50)
 
 
 @pytest.mark.published
@@ -234,7 +234,7 @@ def test_checkpoints():
 
     ours = job_total(table, "wait_s", queue="fcfs", checkpoints=k8slab.Checkpoints("10m", cost=5))
     text = f"Replay {len(table):,} jobs under `fcfs`, with checkpoints that take time"
-    publish_own_algorithm(BY_HAND, text, *best_times(ours, by_hand), limit=11)
+    publish_own_algorithm(text, *best_times(ours, by_hand), limit=11)
 
 
 def test_growth_of_jobs_with_one_pod():

@@ -18,7 +18,6 @@ from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import simulation as sim
 
 NODE_MILLI = 16_000
-BY_HAND = "A loop by hand"
 
 
 def stream(pods, mean_s, gap_s=1.0):
@@ -102,7 +101,7 @@ def test_array_plugin_in_a_stream(case):
     times = best_times(final_nodes(simulation), partial(place_by_hand, table, nodes, choose))
     plugins = {"filter": "an array score and filter", "arrays": "an array score on `free_cpu_milli`"}
     text = f"Simulate {pods:,} pods on {nodes:,} nodes with {plugins.get(case, 'an array score on `nodes`')}"
-    publish_own_algorithm(BY_HAND, text, *times, limit=6 if case == "ten times" else 8)
+    publish_own_algorithm(text, *times, limit=6 if case == "ten times" else 8)
 
 
 def plan_moves(hosts, requests, free, step):
@@ -145,7 +144,7 @@ def test_consolidation():
         return named(hosts)
 
     text = f"Consolidate {pods:,} pods on {nodes} nodes {steps} times, with live moves"
-    publish_own_algorithm(BY_HAND, text, *best_times(final_nodes(simulation, 300 * steps + 1), by_hand), limit=16)
+    publish_own_algorithm(text, *best_times(final_nodes(simulation, 300 * steps + 1), by_hand), limit=16)
 
 
 class Scaler:
