@@ -254,24 +254,30 @@ def test_update_replaces_only_the_measured_rows_and_marks_the_misses():
 
 
 def test_update_gives_each_machine_one_mark_on_both_pages():
-    own = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.2, 4, "A loop")
+    own = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.2, 4)
     details = f"{pages.sections([DURATION])}\n"
     parts = f"{pages.headlines([MILLION])}\nMeasured on: one.\n", details
     parts = page_updates.updated(parts, [DURATION], {}, "Measured on: two.")
     parts = page_updates.updated(parts, [own], {}, "Measured on: three.")
     assert [line for line in parts[0].splitlines()[2:] if line and "---" not in line] == [
         "| A million | 12 ms | NumPy | 2 s |",
-        "## Your own algorithm",
-        "| Study | k8slab | Compared with | Ratio |",
-        "| A score | 0.5 s ‡ | A loop | 2.5 |",
+        "## How fast will my algorithm run?",
+        "| Study | k8slab | Times as long as the minimal loop |",
+        "| A score | 0.5 s ‡ | 2.5 |",
         "Measured on: one.",
         "‡ Measured on: three.",
     ]
     assert parts[1].endswith("| A week | 40 s † |\n\n† Measured on: two.\n")
 
     for_users, details = page_updates.updated(parts, [own], {}, "Measured on: two.")
-    assert for_users.endswith("| A score | 0.5 s † | A loop | 2.5 |\n\nMeasured on: one.\n\n† Measured on: two.\n")
+    assert for_users.endswith("| A score | 0.5 s † | 2.5 |\n\nMeasured on: one.\n\n† Measured on: two.\n")
     assert details == parts[1]
+
+
+def test_miss_of_a_row_for_users_is_listed_on_the_other_page():
+    slow = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.1, 4)
+    assert "| A score | 0.5 s | 5.0 |" in pages.sections([slow])
+    assert slow.miss in pages.failures({"benchmarks/test_a.py::test_a": slow.miss}, [slow])
 
 
 def test_update_refuses_a_machine_for_which_no_mark_is_left():
@@ -285,7 +291,7 @@ def test_full_run_writes_own_algorithms_on_the_page_for_users(tmp_path):
     details.parent.mkdir()
     for path in (page, details):
         path.write_text(f"{table.BEGIN}\n{table.END}\n")
-    own = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.2, 4, "A loop")
+    own = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.2, 4)
     table.write_pages(results_of() | {"figures": [own, DURATION, MILLION]}, page)
     assert re.findall(r"(?m)^\| (A \w+)", page.read_text()) == ["A million", "A score"]
     assert re.findall(r"(?m)^\| (A \w+)", details.read_text()) == ["A week"]
