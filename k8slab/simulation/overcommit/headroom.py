@@ -220,6 +220,8 @@ class Headroom:
         capacity = np.zeros((state.node_count, 4), dtype=np.int64)
         for resource, axis in _AXES.items():
             capacity[:, 2 * axis] = np.minimum(capacity_for_pods(state, state.schema.index(resource)), _UNLIMITED)
+        if np.array_equal(capacity, self._capacity):  # Most updates of nodes only change a taint.
+            return
         free = capacity.copy()
         free[: len(self._free)] += self._free - self._capacity
         self._capacity, self._free = capacity, free
