@@ -12,7 +12,7 @@ from benchmarks.timing import cpu
 from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load, ThresholdAutoscaler
-from k8slab.simulation.runtime.assembly import build_autoscalers
+from k8slab.simulation.runtime.components import build_autoscalers
 from k8slab.simulation.runtime.engine import new_world
 
 pytestmark = pytest.mark.benchmark(timer=time.process_time)

@@ -25,8 +25,8 @@ from k8slab.files.text import read_text
 from k8slab.policies.claims.score import PreferredDevices
 from k8slab.policies.given_assignment import GivenAssignment
 from k8slab.policies.node_plugins.shipped import SCORES
+from k8slab.policies.plugin_records import redacted_arguments
 from k8slab.policies.plugins import BalancedAllocation, ImageLocality, NodeDeclaredFeatures
-from k8slab.policies.policy import redacted_arguments
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.policies.versions import KubernetesVersion, at_release
 from k8slab.units import joined

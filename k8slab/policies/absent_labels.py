@@ -1,4 +1,7 @@
-"""Find the label keys and values that a user's plugins name, and that no node has."""
+"""Warns of node labels that a user's plugin reads but that no node has, which usually means a typo.
+
+Such a plugin runs without an error, but treats all nodes alike, so the result would silently be wrong.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
@@ -11,22 +14,29 @@ lazy from k8slab.domain.cluster.columns import Codes
 lazy from k8slab.policies.label_use import LabelUse
 lazy from k8slab.policies.policy import Policy
 
+# The code of the notices.
 ABSENT_LABEL: Final = "absent-label"
 
 
 def label_uses(policy: Policy) -> Iterator[tuple[str, LabelUse]]:
-    """Yield each label that a plugin declares, after the name of the plugin."""
+    """Yield the name of each user's plugin with each label that it reads: a key, and any values that it looks for."""
     for plugin in custom_plugins(policy):
+        # Only these two kinds of plugin declare their inputs. They keep the user's function under different names.
         if isinstance(plugin, NodePlugin | ArrayPlugin):
             function = plugin.source if isinstance(plugin, NodePlugin) else plugin.plugin
-            for item in function.declared.values():
-                if item.label_use is not None:
-                    yield plugin.name, item.label_use
+            for declared_input in function.declared.values():
+                if declared_input.label_use is not None:
+                    yield plugin.name, declared_input.label_use
 
 
 def label_notices(
-    policy: Policy, labels: Mapping[str, Codes[str]], others: Mapping[str, Collection[str]] | None = None
+    policy: Policy, labels: Mapping[str, Codes[str]], other_values: Mapping[str, Collection[str]] | None = None
 ) -> list[Notice]:
-    """Return one notice for each absent label. `others` has the values of each key on earlier and possible nodes."""
-    messages = [use.problem(plugin, labels, others or {}) for plugin, use in label_uses(policy)]
+    """Return a notice for each label key or value that a plugin of the policy reads, and that does not exist.
+
+    labels       : by key, the column of the current nodes' values
+    other_values : by key, further values that count as existing, such as those of nodes that an autoscaler can launch
+    """
+    # The message is "" for a label that exists. Several inputs of a plugin can give the same message.
+    messages = [use.problem(plugin_name, labels, other_values or {}) for plugin_name, use in label_uses(policy)]
     return [Notice(ABSENT_LABEL, message) for message in dict.fromkeys(messages) if message]

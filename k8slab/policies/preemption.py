@@ -56,10 +56,10 @@ class Candidate:
 
     def costs(self) -> Costs:
         """Return the criteria that rank candidates."""
-        first = self.victims[0].priority
-        started = min(victim.started_ns for victim in self.victims if victim.priority == first)
-        importance = sum(victim.priority + _PRIORITY_OFFSET for victim in self.victims)
-        return Costs(self.violations, first, importance, len(self.victims), -started)
+        highest_priority = self.victims[0].priority
+        started_ns = min(victim.started_ns for victim in self.victims if victim.priority == highest_priority)
+        priority_sum = sum(victim.priority + _PRIORITY_OFFSET for victim in self.victims)
+        return Costs(self.violations, highest_priority, priority_sum, len(self.victims), -started_ns)
 
 
 @dataclass(frozen=True, eq=False)
@@ -177,20 +177,22 @@ class DefaultPreemption:
         problem = _ineligibility_reason(snapshot, pod, evaluation)
         if problem:
             return Preemption(STATUS[UNSCHEDULABLE], f"preemption: {problem}", eligible=False)
-        potential = [int(row) for row in np.flatnonzero(evaluation.code == UNSCHEDULABLE)]
+        # Preemption cannot help on the nodes with the status UNRESOLVABLE, such as those with an untolerated taint.
+        nodes_to_try = [int(row) for row in np.flatnonzero(evaluation.code == UNSCHEDULABLE)]
         candidates: dict[int, Candidate] = {}
         failures: dict[int, NoCandidate] = {}
-        required = min(max(len(potential) * self.candidate_percent // 100, self.candidates), len(potential))
-        start = draw(len(potential)) if len(potential) > required else 0
-        for row in (*potential[start:], *potential[:start]):
+        required_count = max(len(nodes_to_try) * self.candidate_percent // 100, self.candidates)
+        required_count = min(required_count, len(nodes_to_try))
+        start = draw(len(nodes_to_try)) if len(nodes_to_try) > required_count else 0
+        for row in (*nodes_to_try[start:], *nodes_to_try[:start]):
             outcome = _DryRun(filters, snapshot, pod, evaluation, row).run()
             if isinstance(outcome, NoCandidate):
                 failures[row] = outcome
                 continue
-            if outcome.violations and len(candidates) >= required:
+            if outcome.violations and len(candidates) >= required_count:
                 continue  # as in kube-scheduler, whose list of violating candidates is full
             candidates[row] = outcome
-            if len(candidates) >= required and any(not candidate.violations for candidate in candidates.values()):
+            if len(candidates) >= required_count and any(not candidate.violations for candidate in candidates.values()):
                 break
         if not candidates:
             return Preemption(
@@ -200,11 +202,14 @@ class DefaultPreemption:
             )
         min_cost = min(candidate.costs() for candidate in candidates.values())
         ties = tuple(sorted(row for row, candidate in candidates.items() if candidate.costs() == min_cost))
-        return Preemption(STATUS[SUCCESS], "", candidates, failures or None, ties, ties[draw(len(ties))])
+        chosen = ties[draw(len(ties))]
+        return Preemption(STATUS[SUCCESS], candidates=candidates, refused=failures or None, ties=ties, node_row=chosen)
 
 
 def _ineligibility_reason(snapshot: SchedulingSnapshot, pod: int, evaluation: Evaluation) -> str:
-    spec, priority = snapshot.pods.spec(pod), int(snapshot.pods.priority[pod])
+    """Return kube-scheduler's message on why a pod may not preempt now, or "" if it may."""
+    spec = snapshot.pods.spec(pod)
+    priority = int(snapshot.pods.priority[pod])
     if not spec.may_preempt:
         return "not eligible due to preemptionPolicy=Never."
     nominated = snapshot.nodes.names.row(spec.nominated_to) if spec.nominated_to else -1
@@ -219,7 +224,8 @@ def _no_candidates_message(evaluation: Evaluation, failures: dict[int, NoCandida
     nodes = int(evaluation.alive.sum())
     counts = Counter(reason for outcome in failures.values() for reason in outcome.reasons)
     counts["Preemption is not helpful for scheduling"] += nodes - len(failures)
-    return fit_message(0, nodes, sorted(f"{count} {reason}" for reason, count in counts.items() if count))
+    reasons = sorted(f"{count} {reason}" for reason, count in counts.items() if count)
+    return fit_message(0, nodes, reasons)  # "0/N nodes are available: ..."
 
 
 class _DryRun:
@@ -230,7 +236,7 @@ class _DryRun:
     ) -> None:
         self._filters = filters
         self._snapshot = snapshot
-        self._active = evaluation.active
+        self._active_filters = evaluation.active  # the indices of the filters that did not skip the pod
         self._node_row = node_row
         self._decision = Decision.on(snapshot, pod).only(node_row)
         if evaluation.draws is not None:
@@ -239,21 +245,23 @@ class _DryRun:
 
     def run(self) -> Candidate | NoCandidate:
         """Remove all lower-priority pods, then reprieve those that can stay."""
-        lower = [
-            resident for resident in self._snapshot.residents(self._node_row) if resident.priority < self._priority
-        ]
-        if not lower:
+        residents = self._snapshot.residents(self._node_row)
+        evictable = [resident for resident in residents if resident.priority < self._priority]
+        if not evictable:
             return NoCandidate(STATUS[UNRESOLVABLE], "", ("No preemption victims found for incoming pod",))
-        lower.sort(key=_importance)
-        with self._snapshot.trial(self._node_row) as trial:
-            for resident in lower:
+        evictable.sort(key=_importance)
+        with self._snapshot.trial(self._node_row) as trial:  # The changes to the node are undone at the end.
+            for resident in evictable:
                 trial.remove(resident.pod_set, resident.row)
-            rejections = self._filter_failure()
-            if rejections is not None:
-                return rejections
-            violating = _violating_pods(self._snapshot.allowed, lower)
+            failure = self._filter_failure()
+            if failure is not None:
+                return failure
+            # `snapshot.allowed` has the disruptions that each budget still allows.
+            violating = _violating_pods(self._snapshot.allowed, evictable)
+            reprieve_order = [resident for resident in evictable if resident in violating]
+            reprieve_order += [resident for resident in evictable if resident not in violating]
             victims: list[ResidentPod] = []
-            for resident in (*(r for r in lower if r in violating), *(r for r in lower if r not in violating)):
+            for resident in reprieve_order:
                 trial.add(resident.pod_set, resident.row)
                 if self._filter_failure() is not None:
                     trial.remove(resident.pod_set, resident.row)
@@ -265,14 +273,16 @@ class _DryRun:
         return Candidate(tuple(sorted(victims, key=_importance)), len(violating.intersection(victims)))
 
     def _filter_failure(self) -> NoCandidate | None:
-        rejections = filter_node(self._filters, self._active, self._decision, self._node_row)
+        """Run the filters on the node as it is now in the trial. Return why the pod does not fit, or None."""
+        rejections = filter_node(self._filters, self._active_filters, self._decision, self._node_row)
         if not rejections:
             return None
-        final = any(np.asarray(rejection.final).any() for _, rejection in rejections)
+        # A final rejection is one that no eviction can resolve.
+        is_final = any(np.asarray(rejection.final).any() for _, rejection in rejections)
+        first_filter, _ = rejections[0]
         reasons = tuple(rejection.reason for _, rejection in rejections)
-        return NoCandidate(
-            STATUS[UNRESOLVABLE if final else UNSCHEDULABLE], self._filters[rejections[0][0]].name, reasons
-        )
+        status = UNRESOLVABLE if is_final else UNSCHEDULABLE
+        return NoCandidate(STATUS[status], self._filters[first_filter].name, reasons)
 
 
 def _importance(resident: ResidentPod) -> tuple[int, int]:
@@ -301,10 +311,13 @@ def _violating_pods(allowed: Mapping[DisruptionBudget, int], residents: Iterable
 
 
 def _matching_budgets(budgets: Iterable[DisruptionBudget], resident: ResidentPod) -> Iterator[DisruptionBudget]:
+    """Yield the disruption budgets that evicting a pod counts against."""
     labels = resident.labels
+    # kube-scheduler matches no budget with a pod without labels. k8slab stores some annotations among the labels.
     if labels.keys() <= POD_ANNOTATION_LABELS:
         return
     for budget in budgets:
+        # A budget lists the pods that it has already been charged for, by their names without the namespace.
         in_scope = budget.namespace == resident.namespace and resident.bare_name not in budget.disrupted
         # Unlike elsewhere, an empty selector matches no pods here.
         if in_scope and budget.selector and selects(budget.selector, labels):

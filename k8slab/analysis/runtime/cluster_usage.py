@@ -76,7 +76,7 @@ class ClusterUsage:
         if (series := world.usage.series) and resource in series.sampled_resources:
             used += sampled_usage.integrals_by_node(runs, series, resource, edges_ns, world.state.node_count)
         if (delivery := self._delivery(resource)) is not None:
-            used = np.where(delivery.nodes[:, None], delivery.by_node(edges_ns), used)
+            used = np.where(delivery.contended_nodes[:, None], delivery.by_node(edges_ns), used)
         return used
 
     def _on_ready_nodes(self, resource: int, edges_ns: Ints) -> Floats:
@@ -85,8 +85,8 @@ class ClusterUsage:
         used = np.zeros(len(edges_ns) - 1)
         is_delivered = np.zeros(self._world.state.node_count, dtype=np.bool_)
         if (delivery := self._delivery(resource)) is not None:
-            used += delivery.outside(outages, edges_ns)
-            is_delivered = delivery.nodes
+            used += delivery.total_outside_outages(outages, edges_ns)
+            is_delivered = delivery.contended_nodes
         runs, serving = (_on_one_node(_without_nodes(intervals, is_delivered)) for intervals in self._outside_outages)
         used += self._demand(resource, runs, serving, edges_ns, 1)[0]
         if (series := self._world.usage.series) and resource in series.sampled_resources:

@@ -7,7 +7,9 @@ It works in three stages:
 2. When its queue releases a node, the node gets a NoExecute taint. The queues name a node by its row, as text.
 3. Each pod on a node with such a taint gets a timer from its tolerations, and is deleted when the timer fires.
 
-The journal is the state's list of changes, and a `Record` holds a part of that list as arrays.
+The journal is the state's list of changes, and a `Record` holds a part of that list as arrays. A node whose object was
+deleted stays alive in the state until its pods have gone. In an orchestrator that is replicated with Raft, each member
+runs this controller, and `export` and `restore` bring a new member up to date.
 """
 
 import heapq
@@ -126,7 +128,7 @@ class NodeLifecycleController:
     rank: int = Rank.NODE_LIFECYCLE
     watches_pods = False
     watches_nodes = False
-    # Replicated methods.
+    # The methods that a replicated orchestrator calls on all its members.
     COMMANDS: Final = ("changed", "run_once")
 
     def __init__(
@@ -161,7 +163,7 @@ class NodeLifecycleController:
         # The state version up to which `run_once` has read the journal.
         self._seen = state.version
         # Nodes that had NoExecute taints from the start; the journal may no longer record them.
-        self._initial = [row for row in self._live_rows(state.node_alive) if _no_execute(self._taints(row))]
+        self._initial = [row for row in self._live_nodes_in(state.node_alive) if _no_execute(self._taints(row))]
         # The journal has no relevant changes up to this version.
         self._checked_version = 0
         # Eviction timers by node and pod, and a heap of due times. A heap entry is stale if the pod's timer has
@@ -169,16 +171,16 @@ class NodeLifecycleController:
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
         self._due: list[_DueEviction] = []
         self._sequence = 0
-        # The time of the latest eviction, which `_fire` sets and `_paced` reads.
+        # The time of the latest eviction, which `_evict_due_pods` sets and `_paced` reads.
         self._evicted_ns: int | None = None
         # Start from the result that earlier passes would have had, because passes without changes are skipped.
         self._index_new_nodes()
         unhealthy = self._unhealthy_mask()
-        disruption = evaluate_zones(self._count(unhealthy), {}, self._rates, self._threshold)
+        disruption = evaluate_zones(self._count_by_zone(unhealthy), {}, self._rates, self._threshold)
         # The state of each zone, and the unhealthy nodes, as of the last pass.
-        self._states = dict(disruption.states)
+        self._zone_states = dict(disruption.states)
         # While no node is unhealthy, adding or removing nodes cannot change a zone's state.
-        self._unhealthy_rows = self._live_rows(unhealthy)
+        self._unhealthy_rows = self._live_nodes_in(unhealthy)
         for zone, rate in disruption.rates.items():
             self._queues[zone] = EvictionQueue(rate)
 
@@ -189,7 +191,7 @@ class NodeLifecycleController:
 
     def watches_node(self, labels: Mapping[str, str], taints: Taints) -> bool:
         """Return whether adding this ready node is relevant. A normal zone stays normal."""
-        if self._unhealthy_rows and self._states.get(zone_key(labels)) is not ZoneState.NORMAL:
+        if self._unhealthy_rows and self._zone_states.get(zone_key(labels)) is not ZoneState.NORMAL:
             return True
         return bool(_no_execute(taints))
 
@@ -217,7 +219,7 @@ class NodeLifecycleController:
             evicting=dict(self._evicting),
             zones=tuple(map(self._zone, range(len(self._zone_of)))),
             counted=tuple(self._counts_in_zone.tolist()),
-            zone_states=dict(self._states),
+            zone_states=dict(self._zone_states),
             queues={zone: queue.export() for zone, queue in self._queues.items()},
             seen_version=self._seen,
             pass_ns=self._pass_ns,
@@ -237,7 +239,7 @@ class NodeLifecycleController:
         self._seen = memory.seen_version
         self._pass_ns = memory.pass_ns
         self._evicted_ns = memory.evicted_ns
-        self._states = dict(memory.zone_states)
+        self._zone_states = dict(memory.zone_states)
         self._queues = {}
         for zone, queue in memory.queues.items():
             self._queue(zone).restore(queue)
@@ -286,6 +288,7 @@ class NodeLifecycleController:
     def run_once(self, now_ns: int) -> None:
         for row in sorted(self._changed):
             if self._state.node_alive[row] and is_deleted(self._state, row):
+                # The node's object is gone, so its zone no longer counts it. Only its pods remain.
                 self._index_new_nodes()
                 self._counts_in_zone[row] = False
             elif self._state.node_alive[row]:
@@ -300,7 +303,7 @@ class NodeLifecycleController:
             self._run_pass(now_ns)
         for zone in sorted(self._queues):
             self._queues[zone].process_due(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
-        self._fire(now_ns)
+        self._evict_due_pods(now_ns)
         self._seen = self._state.version
 
     def _read_journal(self, now_ns: int) -> None:
@@ -317,7 +320,7 @@ class NodeLifecycleController:
     def _taint_no_schedule(self, row: int) -> None:
         taints = self._taints(row)
         cordoned = any(taint.key == UNSCHEDULABLE for taint in taints)
-        desired = tuple(no_schedule_taints({"Ready": self._ready(row)}, taints, unschedulable=cordoned))
+        desired = tuple(no_schedule_taints({"Ready": self._ready_status(row)}, taints, unschedulable=cordoned))
         if desired != taints:
             self._state.update_node(row, taints=desired)
 
@@ -326,7 +329,7 @@ class NodeLifecycleController:
         if not self._state.node_alive[row] or is_deleted(self._state, row):
             return True
         taints = self._taints(row)
-        desired = tuple(no_execute_taints(self._ready(row), taints))
+        desired = tuple(no_execute_taints(self._ready_status(row), taints))
         # Ignore the order, because other controllers may have appended taints.
         if set(desired) != set(taints):
             self._state.update_node(row, taints=desired)
@@ -336,7 +339,7 @@ class NodeLifecycleController:
             self._update_timers(row, now_ns)
         return True
 
-    def _ready(self, row: int) -> str:
+    def _ready_status(self, row: int) -> str:
         return _READY.get(int(self._state.node_state[row]), "True")
 
     def _taints(self, row: int) -> Taints:
@@ -348,9 +351,9 @@ class NodeLifecycleController:
         state = self._state.node_state
         return np.asarray((state == UNKNOWN) | (state == NOT_READY))
 
-    def _live_rows(self, rows: np.ndarray) -> list[int]:
-        found: list[int] = (rows & self._state.node_alive).nonzero()[0].tolist()
-        return found
+    def _live_nodes_in(self, mask: np.ndarray) -> list[int]:
+        rows: list[int] = (mask & self._state.node_alive).nonzero()[0].tolist()
+        return rows
 
     def _may_change_zones(self, record: Record) -> bool:
         """Return whether added or removed nodes may have changed a zone's state."""
@@ -358,15 +361,15 @@ class NodeLifecycleController:
         event_types = record.event_type.tobytes()
         added = record.node[record.event_type == _ADDED].tolist() if _ADDED in event_types else ()
         return _REMOVED in event_types or any(
-            self._ready(row) != "True" or self.watches_node(self._state.node_labels(row), ()) for row in added
+            self._ready_status(row) != "True" or self.watches_node(self._state.node_labels(row), ()) for row in added
         )
 
     def _matches_last_pass(self) -> bool:
         """Return whether the unhealthy nodes and zone states match the last pass."""
         self._index_new_nodes()
         unhealthy = self._unhealthy_mask()
-        disruption = evaluate_zones(self._count(unhealthy), self._states, self._rates, self._threshold)
-        return disruption.states == self._states and self._live_rows(unhealthy) == self._unhealthy_rows
+        disruption = evaluate_zones(self._count_by_zone(unhealthy), self._zone_states, self._rates, self._threshold)
+        return disruption.states == self._zone_states and self._live_nodes_in(unhealthy) == self._unhealthy_rows
 
     def _schedule_pass(self, now_ns: int) -> None:
         # Round up to the next pass, which may be now. Queue tokens are also taken during a pass.
@@ -376,13 +379,14 @@ class NodeLifecycleController:
     def _run_pass(self, now_ns: int) -> None:
         self._index_new_nodes()
         unhealthy = self._unhealthy_mask()
-        self._unhealthy_rows = self._live_rows(unhealthy)
+        self._unhealthy_rows = self._live_nodes_in(unhealthy)
         for row in self._nodes_to_check(unhealthy):
             self._update_node(row, bool(unhealthy[row]), now_ns)
-        disruption = evaluate_zones(self._count(unhealthy), self._states, self._rates, self._threshold)
+        disruption = evaluate_zones(self._count_by_zone(unhealthy), self._zone_states, self._rates, self._threshold)
         self._emit_zone_changes(disruption, now_ns)
         if disruption.step is DisruptionStep.ENTERED:
-            # The controller itself is probably partitioned: cancel all evictions and empty the queues.
+            # No zone has a ready node any more, so the controller itself is probably partitioned.
+            # Cancel all evictions and empty the queues.
             for row in self._nodes_to_check(unhealthy):
                 self._mark_healthy(row, now_ns)
             # The next pass queues the nodes that are still unhealthy again, at rate 0.
@@ -390,26 +394,26 @@ class NodeLifecycleController:
         for zone, rate in disruption.rates.items():
             self._queue(zone).swap_rate(rate, now_ns)
         # A zone without nodes is dropped, and starts afresh when it gets a node.
-        self._states = dict(disruption.states)
+        self._zone_states = dict(disruption.states)
 
     def _nodes_to_check(self, unhealthy: np.ndarray) -> list[int]:
         """Return the nodes that are unhealthy, queued, or have a readiness NoExecute taint."""
         needs_check = unhealthy.copy()
         for row, taints in self._evicting.items():
-            # For a ready node, `no_execute_taints` removes the readiness taints and keeps all other taints.
-            has_readiness_taint = tuple(no_execute_taints("True", taints)) != taints
+            has_readiness_taint = _without_readiness_taints(taints) != taints
             needs_check[row] |= has_readiness_taint
         queued = [int(name) for queue in self._queues.values() for name in queue]
         needs_check[queued] = True
-        return self._live_rows(needs_check)
+        return self._live_nodes_in(needs_check)
 
     def _update_node(self, row: int, unhealthy: bool, now_ns: int) -> None:
         """Clear a healthy node, swap the readiness taint of an unhealthy node that has one, or queue the node."""
         if not unhealthy:
             self._mark_healthy(row, now_ns)
             return
-        untainted = no_execute_taints("True", self._taints(row))
-        if len(untainted) != len(self._taints(row)):
+        taints = self._taints(row)
+        has_readiness_taint = len(_without_readiness_taints(taints)) != len(taints)
+        if has_readiness_taint:
             self._taint_no_execute(row, now_ns)  # swapping taints is not rate-limited
         else:
             self._queue(self._zone(row)).add(str(row), now_ns)
@@ -419,7 +423,7 @@ class NodeLifecycleController:
         if is_deleted(self._state, row):
             return  # Its eviction timers keep running.
         taints = self._taints(row)
-        cleared = tuple(no_execute_taints("True", taints))
+        cleared = _without_readiness_taints(taints)
         if cleared != taints:
             self._state.update_node(row, taints=cleared)
             emit_event(self._sink, now_ns, self.name, "TaintRemoved", "", node=row)
@@ -433,8 +437,8 @@ class NodeLifecycleController:
     def _zone(self, row: int) -> str:
         return self._zones[int(self._zone_of[row])]
 
-    def _count(self, unhealthy: np.ndarray) -> dict[str, tuple[int, int]]:
-        """Return zone -> (ready, not ready)."""
+    def _count_by_zone(self, unhealthy: np.ndarray) -> dict[str, tuple[int, int]]:
+        """Return, by zone, the number of ready nodes and the number of unhealthy ones."""
         counted = self._state.node_alive & self._counts_in_zone
         not_ready = np.bincount(self._zone_of[counted & unhealthy], minlength=len(self._zones)).tolist()
         totals = [int(np.count_nonzero(counted & (self._zone_of == code))) for code in range(len(self._zones))]
@@ -490,7 +494,7 @@ class NodeLifecycleController:
     def _update_timers(self, row: int, now_ns: int) -> None:
         """Create, keep or cancel the eviction timers of a node's pods."""
         taints = _no_execute(self._taints(row))
-        before = self._timers.pop(row, {})
+        old_timers = self._timers.pop(row, {})
         self._evicting.pop(row, None)
         if not taints:
             return
@@ -501,14 +505,14 @@ class NodeLifecycleController:
         pods = pods[~is_terminating(state, pods)]
         # A pod that was unbound and bound again gets a new timer.
         bound_ns = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
-        before = {pod: timer for pod, timer in before.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}
+        old_timers = {pod: timer for pod, timer in old_timers.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}
 
-        timers = self._new_timers(pods, taints, before, bound_ns, now_ns)
+        timers = self._new_timers(pods, taints, old_timers, bound_ns, now_ns)
         self._timers[row] = timers
         # A timer that has not changed is already in the heap. The other pods get one entry for each distinct timer.
         groups: dict[EvictionTimer, list[int]] = {}
         for pod, timer in timers.items():
-            if timer != before.get(pod):
+            if timer != old_timers.get(pod):
                 groups.setdefault(timer, []).append(pod)
         for timer, group in groups.items():
             self._sequence += 1
@@ -516,16 +520,21 @@ class NodeLifecycleController:
             heapq.heappush(self._due, entry)
 
     def _new_timers(
-        self, pods: Ints, taints: Taints, before: Mapping[int, EvictionTimer], bound_ns: Mapping[int, int], now_ns: int
+        self,
+        pods: Ints,
+        taints: Taints,
+        old_timers: Mapping[int, EvictionTimer],
+        bound_ns: Mapping[int, int],
+        now_ns: int,
     ) -> dict[int, EvictionTimer]:
-        """Return the timer of each pod that these NoExecute taints evict. `before` has the pods' earlier timers."""
+        """Return the timer of each pod that these NoExecute taints evict."""
         tolerations = self._state.pod_columns(pods).tolerations
         daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
         timers: dict[int, EvictionTimer] = {}
         # Pods get the same timer if they agree in their tolerations, in being DaemonSet pods and in their old timer.
         cache: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
         for pod, code, is_daemon in zip(pods.tolist(), tolerations.codes.tolist(), daemon, strict=True):
-            old_timer = before.get(pod)
+            old_timer = old_timers.get(pod)
             case = code, is_daemon, old_timer
             if case not in cache:
                 declared = tolerations.values[code] if code >= 0 else ()
@@ -542,12 +551,13 @@ class NodeLifecycleController:
             return timer
         return EvictionTimer(timer.created_ns, max(timer.fires_ns, self._evicted_ns + REPEAT_EVICTION_NS))
 
-    def _fire(self, now_ns: int) -> None:
+    def _evict_due_pods(self, now_ns: int) -> None:
         while self._due and self._due[0].at_ns <= now_ns:
-            _, _, row, timer, pods = heapq.heappop(self._due)
+            due = heapq.heappop(self._due)
+            row = due.node
             timers = self._timers.get(row, {})
             # Skip the pods whose timer has been replaced or canceled since this entry was pushed.
-            due_pods = np.array([pod for pod in pods.tolist() if timers.get(pod) == timer], dtype=np.int64)
+            due_pods = np.array([pod for pod in due.pods.tolist() if timers.get(pod) == due.timer], dtype=np.int64)
             still_bound = due_pods[self._state.pod_node[due_pods] == row]
             keys = ", ".join(taint.key for taint in _no_execute(self._taints(row)))
             self._evictor.delete(still_bound, f"taint {keys}", now_ns)
@@ -558,10 +568,15 @@ class NodeLifecycleController:
 
     def _emit_zone_changes(self, disruption: ZoneDisruption, now_ns: int) -> None:
         for zone, state in disruption.states.items():
-            if self._states.get(zone) is not state:
+            if self._zone_states.get(zone) is not state:
                 rate = f", {disruption.rates[zone]:g} nodes/s" if zone in disruption.rates else ""
                 emit_event(self._sink, now_ns, self.name, "ZoneState", f"{zone or 'no zone'}: {state.value}{rate}")
 
 
 def _no_execute(taints: Taints) -> Taints:
     return tuple([taint for taint in taints if taint.effect == "NoExecute"])
+
+
+def _without_readiness_taints(taints: Taints) -> Taints:
+    """Remove the NoExecute taints not-ready and unreachable, as for a node whose Ready condition is "True"."""
+    return tuple(no_execute_taints("True", taints))

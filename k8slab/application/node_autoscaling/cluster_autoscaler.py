@@ -1,12 +1,18 @@
 """The cluster-autoscaler controller, which adds nodes for pending pods and removes unneeded nodes.
 
-During a fast-forward interval, scans that provably have no effect are skipped. In any run, a scan that had no effect is
-not repeated until one of its inputs changes or a timer expires. Results are the same as in a step-by-step run.
+It scans the cluster at a fixed interval. A scan (`_scan`) asks `ScaleUpPlanner` which node group to grow for the
+unschedulable pods, and `ScaleDownPlanner` which nodes are unneeded. It deletes the nodes that have been unneeded for
+long enough, unless a recent scale-up or deletion has started a cooldown.
+
+Most scans do nothing, so a simulation skips them in two ways, with the same results as a step-by-step run:
+
+- `scan_schedule` lets a compiled loop run past scans while no pod is pending and no node becomes underutilized.
+- `skip_repeated_scans` does not repeat a scan that had no effect until one of its inputs changes or a timer expires.
 """
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -81,6 +87,14 @@ class AutoscalerConfig:
     soft_taint_count: int = 0
 
 
+class _ScanStart(NamedTuple):
+    """When a scan began, and what it read: the cluster state at a version, and the result of `_scan_inputs`."""
+
+    at_ns: int
+    state_version: int
+    inputs: tuple[object, ...]
+
+
 class ClusterAutoscaler:
     """Resizes node groups to fit the pods.
 
@@ -94,7 +108,8 @@ class ClusterAutoscaler:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
-    # Called once, after `_MANY_STEPS` scans and fast-forward intervals. `_steps` counts them.
+    # Called once, when the run has turned out to be busy: after `_MANY_STEPS` scans and fast-forward intervals, which
+    # `_steps` counts. A simulation then checks that the scan interval is not absurdly short.
     on_busy: Callable[[], None] | None = None
     _steps = 0
 
@@ -130,7 +145,7 @@ class ClusterAutoscaler:
             state, provider, self._feasibility, classifier, TrialPlacement(trial_policy, state)
         )
         totals = ResourceTotals(state, provider, self._snapshot, config.limits.resources)
-        self._up = ScaleUpPlanner(
+        self._scale_up_planner = ScaleUpPlanner(
             state,
             provider,
             self._feasibility,
@@ -143,7 +158,7 @@ class ClusterAutoscaler:
             NewPodDelay(state, config.new_pod_delay_ns),
         )
         self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, classifier, config.times)
-        self._down = ScaleDownPlanner(
+        self._scale_down_planner = ScaleDownPlanner(
             state,
             provider,
             self._feasibility,
@@ -156,27 +171,27 @@ class ClusterAutoscaler:
             self._deletion.deleting_nodes,
             self.decisions,
         )
-        managed = np.flatnonzero(provider.group_of() >= 0).tolist()
+        managed = np.flatnonzero(provider.group_of() >= 0).tolist()  # the nodes that belong to a group
         self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
-        # Whether a setting is in use that the skipping of scans does not support. Every scan then runs.
-        self._unsupported = SCANS.unsupported([config, config.limits, config.rules, config.times, *provider.groups])
+        settings = [config, config.limits, config.rules, config.times, *provider.groups]
+        # Whether a setting is in use that the skipping of scans does not support.
+        self._must_run_every_scan = bool(SCANS.unsupported(settings))
         # By pod row: the reason in the pod's latest NotTriggerScaleUp event.
-        self._reported: dict[int, str] = {}
+        self._reported_reasons: dict[int, str] = {}
         # No node is deleted before this time.
         self._cooldown_until_ns = 0
         # Whether the last scan found too many unready nodes to do anything.
         self._halted = False
         # Whether the state is unchanged since unneeded nodes were last computed.
         self._is_unneeded_current = False
-        # The time, the state version and `_scan_inputs` at the start of the last scan, for `skip_repeated_scans`. It is
-        # None if the next scan may have another result even with the same inputs.
-        self._last_scan: tuple[int, int, tuple[object, ...]] | None = None
+        # For `skip_repeated_scans`. It is None if the next scan may have another result even with the same inputs.
+        self._last_scan: _ScanStart | None = None
 
     @property
     def unneeded(self) -> dict[str, int]:
         """The unneeded nodes by name, with the time since which each has been unneeded."""
-        return {self._state.node_name(row): since_ns for row, since_ns in self._down.unneeded.items()}
+        return {self._state.node_name(row): since_ns for row, since_ns in self._scale_down_planner.unneeded.items()}
 
     @property
     def nodes(self) -> int:
@@ -200,7 +215,7 @@ class ClusterAutoscaler:
         """
         self._catch_up()
         counts = self._snapshot.counts()
-        if self._unsupported or self._halted or self._too_many_unready(counts.unready, counts.total):
+        if self._must_run_every_scan or self._halted or self._too_many_unready(counts.unready, counts.total):
             return None
         next_ns = self._ticks.next_ns
         every_ns = self._ticks.period_ns
@@ -210,17 +225,24 @@ class ClusterAutoscaler:
             self._provider.next_failure_ns(self._config.provision_ns),
             next_ns + _MAX_SCANS_AHEAD * every_ns,
         )
-        thresholds = self._down.eligibility_thresholds(self._up.sizes()) if self._is_idle() else None
-        if thresholds is not None:
-            return ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
-        return None
+        if not self._is_idle():
+            return None
+        # The utilization below which each node becomes eligible, and the resources that count. None if these cannot
+        # express the conditions.
+        eligibility = self._scale_down_planner.eligibility_thresholds(self._scale_up_planner.sizes())
+        if eligibility is None:
+            return None
+        thresholds, resources = eligibility
+        # A node that could not be removed is checked again after some time, and that scan must run.
+        before_ns = min(before_ns, self._scale_down_planner.next_recheck_ns())
+        return ScanSchedule(next_ns, every_ns, before_ns, thresholds, resources)
 
     def _is_idle(self) -> bool:
         """Return whether only a node that becomes eligible, or a new pending pod, can give a scan an effect."""
-        # The pods of a draining node may trigger a scale-up.
-        # The second item of `in_progress` is the number of drains.
-        has_work = len(self._unschedulable()) or self._deletion.in_progress()[1] or self._tainter.any_tainted
-        return self._is_unneeded_current and not has_work
+        if len(self._unschedulable()):
+            return False
+        _, drain_count = self._deletion.in_progress()  # The pods of a draining node may trigger a scale-up.
+        return self._is_unneeded_current and not drain_count and not self._tainter.any_tainted
 
     def skip_scans(self, before_ns: int) -> None:
         """Skip the scans before `before_ns`."""
@@ -234,19 +256,21 @@ class ClusterAutoscaler:
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
         """Skip the scans before `before_ns` that would repeat the last scan. Return whether there were any."""
-        if self._last_scan is None or self._unsupported or self._down.next_recheck_ns() <= self._ticks.next_ns:
+        last_scan = self._last_scan
+        planner = self._scale_down_planner
+        if last_scan is None or self._must_run_every_scan or planner.next_recheck_ns() <= self._ticks.next_ns:
             return False
-        last_ns, version, inputs = self._last_scan
-        if version != self._state.version or inputs != self._scan_inputs():
+        if last_scan.state_version != self._state.version or last_scan.inputs != self._scan_inputs():
             return False
-        was_in_cooldown = last_ns < self._cooldown_until_ns
-        next_deletion_ns = self._cooldown_until_ns if was_in_cooldown else self._down.next_overdue_ns(last_ns)
+        # A node can next be deleted when the cooldown ends, or else when it has been unneeded for long enough.
+        was_in_cooldown = last_scan.at_ns < self._cooldown_until_ns
+        next_deletion_ns = self._cooldown_until_ns if was_in_cooldown else planner.next_overdue_ns(last_scan.at_ns)
         # Scans repeat until the first timer expires.
         before_ns = min(
             before_ns,
             self._deletion.next_ns() or NEVER,
             self._provider.next_failure_ns(self._config.provision_ns),
-            self._down.next_recheck_ns(),
+            planner.next_recheck_ns(),
             next_deletion_ns,
         )
         if before_ns <= self._ticks.next_ns:
@@ -280,17 +304,19 @@ class ClusterAutoscaler:
         """Apply new journal events to the snapshot."""
         changed = self._snapshot.sync()
         if changed is not None:
-            self._down.update_nodes(changed)
+            self._scale_down_planner.update_nodes(changed)
             self._is_unneeded_current = False
 
     def _scan(self, now_ns: int) -> None:
-        self._last_scan = now_ns, self._state.version, self._scan_inputs()
+        """Run one iteration of the autoscaler's main loop."""
+        self._last_scan = _ScanStart(now_ns, self._state.version, self._scan_inputs())
         plan = self._evaluate(self._unschedulable(), now_ns)
         if plan is None or not self._config.scale_down:
             return
+        # `too_early` means that all pending pods are so new that more are probably coming.
         if now_ns >= self._cooldown_until_ns and not plan.too_early:
             self._scale_down(now_ns)
-        self._tainter.update(self._down.unneeded_rows, self._deletion.deleting_nodes())
+        self._tainter.update(self._scale_down_planner.unneeded_rows, self._deletion.deleting_nodes())
 
     def _evaluate(self, unschedulable: Ints, now_ns: int) -> ScaleUpPlan | None:
         """Scale up, and then update the unneeded nodes. Return the plan, or None if the autoscaler is halted."""
@@ -298,9 +324,9 @@ class ClusterAutoscaler:
         counts = self._snapshot.counts()
         if self._is_halted(counts.unready, counts.total, now_ns):
             return None
-        unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group, strict=False)]
-        plan = self._up.plan(self._pods_to_schedule(unschedulable), now_ns, unready)
-        if not plan.is_final:
+        is_group_unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group, strict=False)]
+        plan = self._scale_up_planner.plan(self._pods_to_schedule(unschedulable), now_ns, is_group_unready)
+        if not plan.is_final:  # The same inputs may give another plan later, so the next scan must run.
             self._last_scan = None
         self._scale_up(plan, now_ns)
         if self._config.scale_down:
@@ -311,8 +337,8 @@ class ClusterAutoscaler:
 
     def _update_unneeded(self, now_ns: int, pending: PendingPlacement) -> None:
         # The result is unchanged unless the state changed or an unremovable node is due for a recheck.
-        if not self._is_unneeded_current or self._down.next_recheck_ns() <= now_ns:
-            self._down.update_unneeded(now_ns, pending, self._up.sizes())
+        if not self._is_unneeded_current or self._scale_down_planner.next_recheck_ns() <= now_ns:
+            self._scale_down_planner.update_unneeded(now_ns, pending, self._scale_up_planner.sizes())
             self._is_unneeded_current = True
 
     # -- scale-up -----------------------------------------------------------------------
@@ -326,18 +352,17 @@ class ClusterAutoscaler:
             until_ns = self._backoff.record_failure(group, now_ns)
             self.decisions.backoffs.append(Backoff(failure.group, now_ns, until_ns))
             backoff_note = f"; backing off for {(until_ns - now_ns) / SECOND_NS:g} s"
-            self._record("scale-up-failed", group, failure.count, 0, failure.reason + backoff_note, now_ns)
+            self._record("scale-up-failed", failure.reason + backoff_note, now_ns, group=group, nodes=failure.count)
 
     def _is_halted(self, unready: int, alive: int, now_ns: int) -> bool:
         """Return whether too many nodes are unready, and record the start or the end of a halt."""
         halted = self._too_many_unready(unready, alive)
         if halted != self._halted:
             self._halted = halted
-            self._down.reset()  # Unneeded nodes are not tracked during a halt.
+            self._scale_down_planner.reset()  # Unneeded nodes are not tracked during a halt.
             self._is_unneeded_current = False
-            self._record(
-                "halt" if halted else "resume", "", alive, 0, f"{unready} of {alive} nodes are unready", now_ns
-            )
+            reason = f"{unready} of {alive} nodes are unready"
+            self._record("halt" if halted else "resume", reason, now_ns, nodes=alive)
         return halted
 
     def _too_many_unready(self, unready: int, total: int) -> bool:
@@ -353,6 +378,7 @@ class ClusterAutoscaler:
         return rows[~self._classifier.expendable(rows)] if self._classifier.has_expendable else rows
 
     def _scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
+        """Launch the nodes of a plan, and report the pods that it does not help."""
         self._report_no_scale_up(plan, now_ns)
         if not plan.increases:
             return
@@ -364,48 +390,50 @@ class ClusterAutoscaler:
             reason += f", balanced over {len(plan.increases)} similar groups"
         for number, count in plan.increases.items():
             self._provider.launch(number, count, now_ns)
-            self._record("scale-up", self._provider.groups[number].name, count, pods, reason, now_ns)
+            self._record("scale-up", reason, now_ns, group=self._provider.groups[number].name, nodes=count, pods=pods)
             pods = 0  # The row of the first group counts the pods of all groups.
 
     def _report_no_scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
         reason = plan.format_reasons() if len(plan.unhelped) else ""
-        new = [row for row in plan.unhelped.tolist() if self._reported.get(row) != reason]
+        new = [row for row in plan.unhelped.tolist() if self._reported_reasons.get(row) != reason]
         if not new:
             return
         # Report each new reason once: a group that is full or in backoff may become usable later.
-        self._reported.update(dict.fromkeys(new, reason))
+        self._reported_reasons.update(dict.fromkeys(new, reason))
         detail = f"pod didn't trigger scale-up: {reason}"
         emit_event(self._sink, now_ns, self.name, "NotTriggerScaleUp", detail, pod=np.array(new, dtype=np.int64))
 
     # -- scale-down ---------------------------------------------------------------------
 
     def _scale_down(self, now_ns: int) -> None:
-        overdue = self._down.overdue(now_ns)
+        """Start to delete the nodes that have been unneeded for long enough, as many as may be deleted at once."""
+        overdue = self._scale_down_planner.overdue(now_ns)
         if not len(overdue):
             return
-        due = self._down.select_deletions(
-            overdue, self._up.sizes(), self._deletion.by_group(), self._deletion.in_progress()
+        due = self._scale_down_planner.select_deletions(
+            overdue, self._scale_up_planner.sizes(), self._deletion.by_group(), self._deletion.in_progress()
         )
         for groups, drained in ((due.empty, False), (due.drain, True)):
             for group in groups:
                 # The deletion budget takes node names, so the planner has passed the rows as text.
                 nodes = [*map(int, group.nodes)]
-                for node, since_ns in zip(nodes, self._down.take(nodes), strict=True):
+                for node, since_ns in zip(nodes, self._scale_down_planner.take(nodes), strict=True):
                     span_ns = now_ns - since_ns
-                    utilization = self._down.utilization(node)
+                    utilization = self._scale_down_planner.utilization(node)
                     reason = f"unneeded for {span_ns / SECOND_NS:g} s, utilization {utilization:.2f}"
                     self._deletion.begin(node, reason, now_ns, drained=drained)
                     action = "scale-down" if drained else "scale-down-empty"
-                    self._record(action, group.group, 1, 0, reason, now_ns, node)
+                    self._record(action, reason, now_ns, group=group.group, node=node)
                     self._start_cooldown(Trigger.DELETION, self._config.delay_after_delete_ns, now_ns)
 
     def _finish_deletions(self, now_ns: int) -> None:
+        """Continue the deletions in progress, and record those that have ended."""
         for ended in self._deletion.proceed(now_ns):
             group = self._provider.groups[int(self._provider.group_of()[ended.node])].name
             if ended.removed:
-                self._record("removed", group, 1, 0, ended.reason, now_ns, ended.node)
+                self._record("removed", ended.reason, now_ns, group=group, node=ended.node)
             else:
-                self._record("scale-down-failed", group, 1, 0, "pods remain on the node", now_ns, ended.node)
+                self._record("scale-down-failed", "pods remain on the node", now_ns, group=group, node=ended.node)
                 self._start_cooldown(Trigger.FAILED_DELETION, self._config.delay_after_failure_ns, now_ns)
 
     def _start_cooldown(self, trigger: Trigger, span_ns: int, now_ns: int) -> None:
@@ -414,5 +442,8 @@ class ClusterAutoscaler:
             self.decisions.cooldowns.append(Cooldown(trigger, now_ns, now_ns + span_ns))
         self._cooldown_until_ns = max(self._cooldown_until_ns, now_ns + span_ns)
 
-    def _record(self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node: int = -1) -> None:
+    def _record(
+        self, action: str, reason: str, now_ns: int, *, group: str = "", nodes: int = 1, pods: int = 0, node: int = -1
+    ) -> None:
+        """Add a row to the run's table of node scaling. `nodes` and `pods` are counts, and `node` is a row, if any."""
         emit_node_scaling(self._sink, now_ns, self.name, action, group, reason, nodes=nodes, pods=pods, node=node)

@@ -38,7 +38,7 @@ class LivePreemption:
         if selection is None:
             return False
         store()
-        self._preemptor.act(self._state.pod_row(pod.names[0]), selection, now_ns)
+        self._preemptor.nominate_and_evict(self._state.pod_row(pod.names[0]), selection, now_ns)
         return True
 
     def prepare_compaction(self, rows: RowMap) -> None:

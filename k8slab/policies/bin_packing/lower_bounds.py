@@ -1,4 +1,9 @@
-"""Combinatorial lower bounds on the number of bins. A bound for some of the items also holds for all of them."""
+"""Quick lower bounds on the number of bins that some items need. They show how far a packing can be from the optimum.
+
+An `Instance` groups its items into classes of equal size. `sizes` is int64[classes, dimensions], `counts` has the
+number of items in each class, and `capacity` is the size of a bin in each dimension. A bound for some of the items also
+holds for all of them, so the slower bounds look only at the largest items.
+"""
 
 from typing import Final
 
@@ -25,55 +30,105 @@ def quick_bounds(instance: Instance) -> dict[str, int]:
 
 
 def volume_bound(instance: Instance) -> int:
-    """The total size divided by the capacity, in the dimension where that is largest."""
+    """Return the total size divided by the capacity, rounded up, in the dimension where that is largest."""
     may_overflow = len(instance) * int(instance.capacity.max()) >= 2**63
-    totals = instance.counts @ (instance.sizes.astype(object) if may_overflow else instance.sizes)
-    return max(1, *(-(-int(total) // int(room)) for total, room in zip(totals, instance.capacity, strict=True)))
+    sizes = instance.sizes.astype(object) if may_overflow else instance.sizes  # Python's integers do not overflow.
+    totals = instance.counts @ sizes
+    bounds = [_divide_up(int(total), int(capacity)) for total, capacity in zip(totals, instance.capacity, strict=True)]
+    return max(1, *bounds)
 
 
 def incompatible_bound(instance: Instance) -> int:
-    """The size of a set of items of which no two fit together, chosen greedily by fewest compatible items."""
-    largest = _largest_classes(instance)
-    compatible = _compatible(instance, largest)
-    copies = np.where(compatible.diagonal(), 1, instance.counts[largest])
+    """Return the size of a set of items of which no two fit into one bin, so that each needs its own.
+
+    One such set is built greedily, a class at a time. Another consists of the items that exceed half a bin in one
+    dimension. The larger set counts.
+    """
+    classes = _largest_classes(instance)
+    compatible = _compatible(instance, classes)
+    # The items that a class can contribute: one if two of its items fit together, and otherwise all.
+    contribution = np.where(compatible.diagonal(), 1, instance.counts[classes])
+    # Choosing a class rules out the classes that are compatible with it, and the class itself.
     np.fill_diagonal(compatible, True)
-    excluded = (compatible @ copies).astype(np.int64)  # the items that choosing a class rules out
-    remaining, total = np.ones(len(largest), dtype=np.bool_), 0
-    while remaining.any():
-        chosen = int(np.argmin(np.where(remaining, excluded / copies, np.inf)))
-        total += int(copies[chosen])
-        removed = np.flatnonzero(remaining & compatible[chosen])
-        remaining[removed] = False
-        excluded -= copies[removed] @ compatible[removed]
-    return max(total, int((instance.counts @ (instance.sizes > instance.capacity // 2)).max()))
+    items_ruled_out = (compatible @ contribution).astype(np.int64)
+    is_available = np.ones(len(classes), dtype=np.bool_)
+    set_size = 0
+    while is_available.any():
+        # Take the class that rules out the fewest items for each one that it contributes.
+        chosen = int(np.argmin(np.where(is_available, items_ruled_out / contribution, np.inf)))
+        set_size += int(contribution[chosen])
+        dropped = np.flatnonzero(is_available & compatible[chosen])
+        is_available[dropped] = False
+        items_ruled_out -= contribution[dropped] @ compatible[dropped]
+    return max(set_size, _count_larger_than(instance, instance.capacity // 2))
 
 
 def matching_bound(instance: Instance) -> int:
-    """If no three of some items fit together, they need one bin each, less one for each pair of a maximum matching."""
-    largest = _largest_classes(instance)
-    items = np.repeat(largest, np.minimum(instance.counts[largest], _MAX_COMPARED))[:_MAX_COMPARED]
-    sizes = instance.sizes[items]
-    chosen = np.zeros(len(items), dtype=np.bool_)
-    select_without_triples(*to_words(np.vstack([sizes, sizes.min(axis=0)]), instance.capacity), chosen)
-    compatible = _compatible(instance, items[chosen])
-    np.fill_diagonal(compatible, False)
+    """Return the bins that a set of items needs if no three of them fit into one bin.
+
+    A bin then holds one item or a pair, so the set needs a bin for each item, less one for each pair that can be
+    formed. One such set is built greedily from the largest items. Another consists of the items that exceed a third of
+    a bin in one dimension. The larger bound counts.
+    """
+    classes = _largest_classes(instance)
+    # The class of each of the largest items.
+    items = np.repeat(classes, np.minimum(instance.counts[classes], _MAX_COMPARED))[:_MAX_COMPARED]
+    selected_items = items[_without_triples(instance.sizes[items], instance.capacity)]
+    greedy_bound = len(selected_items) - _most_pairs(_compatible(instance, selected_items))
+    over_a_third = _count_larger_than(instance, instance.capacity // 3)
+    return max(greedy_bound, _divide_up(over_a_third, 2))
+
+
+def _without_triples(sizes: Ints, capacity: Ints) -> Mask:
+    """Select items, in order, such that no three of the selected ones fit into one bin. Return which are selected."""
+    # The kernel takes the smallest size in each dimension as a last row. It can forget a pair that leaves less room.
+    smallest_size = sizes.min(axis=0)
+    packed_sizes, empty_bin, guard_bits = to_words(np.vstack([sizes, smallest_size]), capacity)
+    is_selected = np.zeros(len(sizes), dtype=np.bool_)
+    select_without_triples(packed_sizes, empty_bin, guard_bits, is_selected)  # It fills `is_selected`.
+    return is_selected
+
+
+def _most_pairs(compatible: Mask) -> int:
+    """Return an upper bound on the number of disjoint pairs of compatible items. Clears the diagonal of the argument.
+
+    The exact number is the size of a maximum matching, which SciPy finds only in bipartite graphs. So this matches the
+    items with a second copy of themselves. Any k real pairs give 2k pairs between the copies, so half of that matching
+    is at least the exact number. Too many pairs only make the bound on the bins lower, so it stays valid.
+    """
+    np.fill_diagonal(compatible, False)  # An item cannot pair with itself.
     graph = csr_matrix(compatible)
-    # A matching of k pairs gives one of 2k pairs between two copies of the items, in each connected component.
-    matched = maximum_bipartite_matching(graph) >= 0
-    components = connected_components(graph, directed=False)[1]
-    pairs = int((np.bincount(components[matched]) // 2).sum())
-    over_a_third = int((instance.counts @ (instance.sizes > instance.capacity // 3)).max())
-    return max(len(compatible) - pairs, -(-over_a_third // 2))
+    is_matched = maximum_bipartite_matching(graph) >= 0
+    # No pair spans two connected components, so each component's half can be rounded down separately.
+    _, component_of_item = connected_components(graph, directed=False)
+    return int((np.bincount(component_of_item[is_matched]) // 2).sum())
+
+
+def _count_larger_than(instance: Instance, threshold: Ints) -> int:
+    """Return the number of items that exceed a threshold, in the dimension where most do."""
+    return int((instance.counts @ (instance.sizes > threshold)).max())
 
 
 def _largest_classes(instance: Instance) -> Ints:
-    return np.argsort(-(instance.shares**2).sum(axis=1), kind="stable")[:_MAX_COMPARED]
+    """Return the largest classes in descending order, by the sum of their squared shares of a bin's dimensions."""
+    squared_length = (instance.shares**2).sum(axis=1)
+    return np.argsort(-squared_length, kind="stable")[:_MAX_COMPARED]
 
 
 def _compatible(instance: Instance, classes: Ints) -> Mask:
-    """Return bool[N, N]: which pairs fit into one bin."""
-    sizes, empty, guards = instance.words
+    """Return bool[n, n]: for each two of these n classes, whether an item of each fits into one bin.
+
+    To compare several dimensions at once, the sizes are packed into 64-bit words; see `kernels.bin_packing.words`. Each
+    dimension has a bit field with a guard bit above it, which is set in an empty bin.
+    """
+    packed_sizes, empty_bin, guard_bits = instance.words
     compatible = np.ones((len(classes), len(classes)), dtype=np.bool_)
-    for column, room, guard in zip(sizes[classes].T, empty, guards, strict=True):
-        compatible &= ((room - column[:, None] - column) & guard) == guard
+    for sizes, empty_word, guards in zip(packed_sizes[classes].T, empty_bin, guard_bits, strict=True):
+        # Subtracting both sizes from an empty bin clears the guard bit of each dimension that overflows.
+        free_after_both = empty_word - sizes[:, None] - sizes
+        compatible &= (free_after_both & guards) == guards
     return compatible
+
+
+def _divide_up(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)

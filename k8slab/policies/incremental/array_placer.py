@@ -123,7 +123,7 @@ class ArrayPlacer(IndexedPlacer):
                 return None
             kernels.score_index.place_each(*arguments)
         self._reads_state |= calls.reads_state
-        node_rows = self._to_rows(calls.chosen)
+        node_rows = self._finish_batch(calls.chosen)
         if calls.error is not None:
             raise calls.error
         return node_rows
@@ -155,7 +155,7 @@ class ArrayPlacer(IndexedPlacer):
         calls = IntervalCalls(self._split, self._state, table.rows, translated, self._seed, run)
         with self._connected(calls, NO_DECISIONS) as index:
             loop = LoopCall(self._state, translated, index, table.rows, self._tie_break)
-            if not self._loop.accepts(self._run_size, loop.kernel, loop.arguments):
+            if not self._calling_loop.accepts(self._run_size, loop.kernel, loop.arguments):
                 return None
             result = calls.run_loop(loop)
         self._open_step = calls.open_step(result)
@@ -169,7 +169,7 @@ class ArrayPlacer(IndexedPlacer):
         # The pods that Jobs would create have no names yet.
         if self._reads_state or len(interval.successors.end):
             return None
-        if (self._sees_failures and len(interval.queue)) or not self._loop.is_due(self._run_size):
+        if (self._sees_failures and len(interval.queue)) or not self._calling_loop.is_due(self._run_size):
             return None
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():

@@ -1,4 +1,9 @@
-"""The pod classes of a score index: which pods are classified, and by which labels."""
+"""Groups the pods of a cluster state into classes, so that a score index needs only one column for each class.
+
+Two pods are in one class if they agree in everything that the policy reads of them, which is the class's key. That is
+their requests, tolerations and spec. Once any pod has a label selector, the namespace and the selected labels count
+too. One pod of each class, its sample, stands for the class when the index is built.
+"""
 
 import numpy as np
 
@@ -57,7 +62,9 @@ class IndexClasses(PodClassIndex):
             # Classify future arrivals too, so that the index is rebuilt once instead of in every interval.
             pods = self._unclassified_pods()
             was_cleared = self._read_specs(pods)
-            self._add(self._unclassified_pods() if was_cleared else pods)
+            if was_cleared:  # The keys have changed, so the earlier pods have lost their classes too.
+                pods = self._unclassified_pods()
+            self._add(pods)
             self._classified = pod_count
         # A pod still has no class (-1) if it was bound at the time, or has been updated.
         classes = self.class_of[rows]
@@ -92,6 +99,7 @@ class IndexClasses(PodClassIndex):
             self.version += 1
 
     def _policy_inputs(self, pods: PodColumns) -> KeyColumns:
+        """Return the columns that make up the key of a class."""
         columns = [*pods.requests.T, pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
         if self.reads_priority:
             columns.append(pods.priority)

@@ -1,4 +1,12 @@
-"""A filled score index, and how it follows the changes of nodes without a rebuild."""
+"""A filled score index, and how it follows the changes of nodes without a rebuild.
+
+The score index has a result for each node and each class of equal pods, so that a pod's best node can be looked up.
+The state knows a node by its row, and the index by its position. Classes with equal results share a column.
+
+Static results are those of the filters and scores that read only attributes such as labels and taints. They are equal
+for all classes with the same tolerations and node constraints, which form a constraint class. The kernels derive the
+other results from each node's amounts. Shapes use N node rows, n nodes in the index and R resources.
+"""
 
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -13,7 +21,7 @@ from k8slab.domain.cluster.columns import NodeColumns, PodColumns
 from k8slab.domain.cluster.devices import request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.engine.dispatch import is_node_local
+from k8slab.policies.engine.path_limits import is_node_local
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.node_classes import (
     node_key,
@@ -40,9 +48,9 @@ class IndexState:
     position : int64[>= N]  the index node of each state row, or -1
     max_removed : float64[R]  the largest allocatable amounts among the removed nodes that are not in the index
     pods     : one pod of each class, as of the build
-    constraint_class : int64[C]  of each column
+    constraint_class : int64[C]  the constraint class of each column
     samples  : int64[S]     one of `pods` for each constraint class
-    units    : int64[R, 1]
+    units    : int64[R, 1]  the index stores each resource as a multiple of this unit, so that float64 is exact
     ignore_labels : whether state and taints are the only static node attributes that matter
     ignore_hostname : whether the names of nodes do not matter
     column   : int64[K]     the column of each class
@@ -83,11 +91,15 @@ class IndexState:
     def fits_any(self, classes: Ints) -> bool:
         """Return whether one of these classes fits some node, by the top level of the index."""
         # The index is a max-tree, so its top level has the best score of each column. A score of 0 means infeasible.
-        top = self.index.encoded[:, self.index.levels.item(-2) : self.index.levels.item(-1)]
+        levels = self.index.levels  # the row at which each level of the tree starts, followed by the end of the last
+        top = self.index.encoded[:, levels.item(-2) : levels.item(-1)]
         return bool(np.count_nonzero(top.max(axis=1, initial=0).take(self.column[classes])))
 
     def put(self, positions: Ints, amounts: Ints, column: Floats) -> int:
-        """Write int64[n, R] amounts to an array of the index. See `kernels.scheduling.score_index.put_amounts`."""
+        """Write int64[n, R] amounts to `column`, one of the index's arrays by node and resource.
+
+        Return a positive number if an amount has changed, and a negative one if the index's units cannot express it.
+        """
         changed: int = kernels.score_index.put_amounts(positions, np.ascontiguousarray(amounts), self.units, column)
         return changed
 
@@ -97,7 +109,6 @@ class IndexState:
         stop = len(self.rows) + len(rows)
         node_allocatable = self.store.allocatable
         positions = np.arange(first, stop)
-        # `put` returns a negative number if an amount is not a multiple of the index's units.
         if stop > len(node_allocatable) or self.put(positions, allocatable, node_allocatable) < 0:
             return False
         # Some scores are normalized by the largest node, so a larger node needs a rebuild.
@@ -196,6 +207,7 @@ class IndexState:
     def _usage(self, state: ClusterStatePort, nodes: Ints, class_of: Ints) -> tuple[Ints, Ints]:
         """Return the nodes' requested and NonZeroRequested, int64[R, n] each, as a `SchedulingSnapshot` computes them.
 
+        NonZeroRequested is kube-scheduler's sum for scores, in which a pod without a request counts with a default.
         Both are the same array if no pod makes them differ.
         """
         requested = state.requested.take(nodes, axis=1)
@@ -205,7 +217,8 @@ class IndexState:
         for column, node in enumerate(nodes.tolist()):
             if len(rows := state.pods_on(node)):
                 usage[:, :, column] += self._sum_extras(state, rows, class_of)
-        return usage[0], usage[1]
+        requested, nonzero_requested = usage
+        return requested, nonzero_requested
 
     def _sum_extras(self, state: ClusterStatePort, rows: Ints, class_of: Ints) -> Ints:
         """Return the sum of `extras` over these pods (ascending rows), int64[2, R]."""

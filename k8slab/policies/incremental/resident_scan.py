@@ -25,8 +25,8 @@ from k8slab.domain.cluster.state_codes import NODE_ADDED_EVENT, NODE_REMOVED_EVE
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.policies.engine.compiled import EncodedProblem, active_scores, tie_break_args, unsupported_field
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
-from k8slab.policies.engine.dispatch import cannot_scan
 from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
+from k8slab.policies.engine.path_limits import cannot_scan
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.incremental.node_classes import lasting_attributes
 from k8slab.policies.incremental.pod_classes import PodClassTable

@@ -59,7 +59,7 @@ class RoundPlacer(ArrayPlacer):
         calls = _RoundCalls(self._function, self._split, self._state, table, translated, self._rng, run)
         with self._connected(calls, NO_DECISIONS) as index:
             loop = LoopCall(self._state, translated._replace(rounds=calls.rounds), index, table.rows, self._tie_break)
-            if not self._loop.accepts(self._run_size, loop.kernel, loop.arguments):
+            if not self._calling_loop.accepts(self._run_size, loop.kernel, loop.arguments):
                 return None
             result = calls.run_loop(loop)
         self.answer = calls.open_answer(result)

@@ -204,10 +204,11 @@ def _existing_terms(
         return repelling, scoring
     for number in table.term_index.matching(labels):
         (kind, weight, term), owners = table.terms[number]
-        if reaches(term, labels[NAMESPACE], snapshot.nodes.objects) and (kind != "hard" or hard_weight > 0):
+        is_hard = kind == "required affinity"
+        if reaches(term, labels[NAMESPACE], snapshot.nodes.objects) and (not is_hard or hard_weight > 0):
             gain = snapshot.cached(("owners", number), partial(_classes_of_specs, classes, owners))
-            count = _term_count(snapshot, number, term.topology_key, gain, hard_weight if kind == "hard" else weight)
-            (repelling if kind == "anti" else scoring).append(count)
+            count = _term_count(snapshot, number, term.topology_key, gain, hard_weight if is_hard else weight)
+            (repelling if kind == "required anti-affinity" else scoring).append(count)
     return repelling, scoring
 
 

@@ -6,7 +6,7 @@ its pods is first placed, and only then do they get counters.
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
@@ -47,7 +47,7 @@ class _Lists:
         if (missing := list_key(classes) - self.start.shape[1]) > 0:
             self.start = np.pad(self.start, ((0, 0), (0, max(missing, self.start.shape[1]))))
 
-    def put(self, table: int, selector_class: int, rows: list[Row]) -> None:
+    def put(self, table: int, selector_class: int, rows: Sequence[Row]) -> None:
         if self._size + len(rows) > len(self.rows):
             self._drop_replaced_rows(len(rows))
         key = list_key(selector_class)
@@ -157,7 +157,7 @@ class Topology:
         counter = partial(self._counter, nodes)
         layout = partial(self.layouts.number, nodes=nodes)
         for number in sorted(missing):
-            lists = ClassConstraints(self._groups, number, nodes.objects, counter, layout).lists(self._policy)
+            lists = ClassConstraints(self._groups, number, nodes.objects, counter, layout).encode(self._policy)
             for table, rows in enumerate(lists):
                 self._lists.put(table, number, rows)
         self._encoded |= missing

@@ -1,4 +1,7 @@
-"""The controller that releases preallocated pods at their arrival times."""
+"""The controller that makes the pods of traces and streams pending at their arrival times.
+
+These pods get their rows in the cluster state before the run, but do not count as present until they arrive.
+"""
 
 from collections.abc import Callable
 
@@ -13,13 +16,14 @@ from k8slab.domain.ports import ClusterStatePort
 class ArrivalController:
     """Makes pods arrive by moving a cursor over their sorted arrival times.
 
-    at_ns    : int64[n], sorted
-    pod_rows : int64[n], rows that already exist in the state
+    at_ns    : int64[n]  the arrival times, ascending
+    pod_rows : int64[n]  the row of each pod in the state
     """
 
     # Admission control, if enabled. A rejected pod never arrives.
     gate: AdmissionController | None = None
-    # Takes the due pods, and returns those that its owner will `admit` later.
+    # Lets another controller delay pods, such as jobs that depend on others. It takes the due pods, and returns which
+    # of them it holds back. That controller must call `admit` for them later.
     hold: Callable[[Ints], Mask] | None = None
     name = "arrivals"
     rank: int = Rank.ARRIVALS
@@ -27,28 +31,29 @@ class ArrivalController:
     def __init__(self, state: ClusterStatePort, at_ns: Ints, pod_rows: Ints) -> None:
         assert (np.diff(at_ns) >= 0).all(), "arrivals are not sorted"
         self._state = state
-        self._at = at_ns
+        self._at_ns = at_ns
         self._rows = pod_rows
-        self._next = 0
+        # The index of the next arrival.
+        self._cursor = 0
         self._next_ns = int(at_ns[0]) if len(at_ns) else None
 
     def ahead(self, before_ns: int) -> tuple[Ints, Ints]:
         """Return the times and rows, int64[n], of the remaining arrivals before `before_ns`."""
-        last = self._at.searchsorted(before_ns)
-        return self._at[self._next : last], self._rows[self._next : last]
+        stop = self._at_ns.searchsorted(before_ns)
+        return self._at_ns[self._cursor : stop], self._rows[self._cursor : stop]
 
     def skip_until(self, now_ns: int) -> None:
         """Move past the arrivals up to and including a time, which the caller has handled."""
-        self._next = int(self._at.searchsorted(now_ns, side="right"))
-        self._next_ns = int(self._at[self._next]) if self._next < len(self._at) else None
+        self._cursor = int(self._at_ns.searchsorted(now_ns, side="right"))
+        self._next_ns = int(self._at_ns[self._cursor]) if self._cursor < len(self._at_ns) else None
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._next_ns
 
     def run_once(self, now_ns: int) -> None:
-        first = self._next
+        first = self._cursor
         self.skip_until(now_ns)
-        rows = self._rows[first : self._next]
+        rows = self._rows[first : self._cursor]
         self.admit(rows if self.hold is None else rows[~self.hold(rows)], now_ns)
 
     def admit(self, rows: Ints, now_ns: int) -> None:

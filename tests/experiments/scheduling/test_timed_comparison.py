@@ -32,7 +32,7 @@ class RoundRobin:
 def test_only_the_second_of_two_runs_is_timed(monkeypatch):
     # The clock reads 0, 1, 4, 9 ms and so on, so the runs take 1, 5, 9 and 13 ms.
     readings = (tick**2 / 1000 for tick in itertools.count())
-    monkeypatch.setattr("k8slab.experiments.scheduling.schedule.time", SimpleNamespace(perf_counter=readings.__next__))
+    monkeypatch.setattr("k8slab.experiments.scheduling.placing.time", SimpleNamespace(perf_counter=readings.__next__))
     result = k8slab.compare(*INPUTS, POLICIES, 1, order="given", metric="seconds", workers=2)
     assert result.frame["seconds"].tolist() == result.timings["seconds"].tolist() == pytest.approx([0.005, 0.013])
     assert sorted(result.table("seconds")["placement time (s)"]) == ["0.00500", "0.01300"]

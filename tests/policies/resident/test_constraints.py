@@ -21,7 +21,7 @@ def lists(spec, *others, app="web", policy=DEFAULT):
     groups = PodGroups()
     for each in (spec, *others):
         groups.add_class(SelectorClass(each, (), (("app", app), (NAMESPACE, "default")), False))
-    return ClassConstraints(groups, 0, ApiObjects(), lambda *counter: counter, lambda rule: rule).lists(policy)
+    return ClassConstraints(groups, 0, ApiObjects(), lambda *counter: counter, lambda rule: rule).encode(policy)
 
 
 @pytest.mark.parametrize(("app", "limit"), [("web", 2), ("db", 3)])
@@ -46,7 +46,7 @@ def test_conflicts_are_taken_ports_and_terms_that_reach_the_namespace():
     elsewhere = PodTerm(HOSTNAME, WEB, ("lab",))
     other = PodSpec(ports=(HostPort(81),), anti_affinity=(term(ZONE), elsewhere))
     rows = lists(PodSpec(ports=(HostPort(80), HostPort(82))), other)[2]
-    assert [row[1:] for row in rows] == [(LayoutRule(EACH_NODE), 1)] * 2 + [(ZONED,)]
+    assert [row[1:] for row in rows] == [(LayoutRule(EACH_NODE), 1)] * 2 + [(ZONED, 0)]
 
 
 @pytest.mark.parametrize(("app", "selector", "matches"), [("web", WEB, 1), ("db", WEB, 0), ("web", None, 0)])

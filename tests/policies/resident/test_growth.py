@@ -157,8 +157,8 @@ def test_group_has_the_classes_from_before_and_after_its_first_use(selector, wit
 def test_repeated_term_counts_twice():
     groups = PodGroups()
     added = SelectorClass(replace(PLAIN, near_preferred=((7, term()),) * 2), (), (("app", "web"),), False)
-    assert groups.add_class(added) == {Carrying(("near", 7, term())): 2}
-    assert (groups.terms_selecting(0), groups.carried) == ([("near", 7, term())], 1)
+    assert groups.add_class(added) == {Carrying(("preferred affinity", 7, term())): 2}
+    assert (groups.terms_selecting(0), groups.carried) == ([("preferred affinity", 7, term())], 1)
 
 
 def test_counters_lie_side_by_side_and_keep_their_counts_as_they_grow():

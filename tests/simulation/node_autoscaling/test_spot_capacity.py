@@ -230,7 +230,7 @@ class TestLimits:
             assert machines(run, at_s + 299) <= count
         assert set(warnings_of(run)["fault"]) == {"spot", "spot-capacity"}
         assert warnings_of(run)["node"].is_unique
-        monkeypatch.setattr("k8slab.simulation.runtime.assembly._choose_fast_forwarder", step_by_step)
+        monkeypatch.setattr("k8slab.simulation.runtime.assembly.choose_fast_forwarder", step_by_step)
         pd.testing.assert_frame_equal(run_of(simulation, "4h").frames.node_intervals, run.frames.node_intervals)
 
     def test_changes_above_the_held_nodes_cost_no_step(self):

@@ -22,7 +22,7 @@ from k8slab.simulation.pod_autoscaling.horizontal import (
     ThresholdAutoscaler,
 )
 from k8slab.simulation.pod_autoscaling.metrics import Series
-from k8slab.simulation.runtime.assembly import build_autoscalers
+from k8slab.simulation.runtime.components import build_autoscalers
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.arrivals import Poisson
 from k8slab.simulation.workloads.specs import Deployment, PodStream

@@ -94,7 +94,7 @@ def run(cluster, workload, until="completion", **settings):
 
 def run_stepwise(cluster, workload, until="completion", **settings):
     """Like `run`, without the compiled queue loop."""
-    with mock.patch("k8slab.simulation.runtime.assembly.queue_fast_forwarder", return_value=None):
+    with mock.patch("k8slab.simulation.runtime.loop_choice.queue_fast_forwarder", return_value=None):
         return run(cluster, workload, until, **settings)
 
 

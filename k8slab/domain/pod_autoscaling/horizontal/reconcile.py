@@ -39,7 +39,8 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
 # The result of reading a metric: samples by pod, the values of its series, or an error.
 Reading = Samples | tuple[int, ...] | MetricUnavailable
 
-_FAILED = {
+# For each known type of metric, the reason in the condition ScalingActive if such a metric cannot be read.
+_FAILURE_REASON_BY_TYPE = {
     "Resource": "FailedGetResourceMetric",
     "ContainerResource": "FailedGetContainerResourceMetric",
     "Pods": "FailedGetPodsMetric",
@@ -109,17 +110,20 @@ def decide(
     readings : one per metric; ignored if spec.replicas is outside the replica bounds
     """
     if target is None:
-        return HpaDecision(0, False, {"AbleToScale": Condition("False", "FailedGetScale")}, memory)
-    spec = target.spec_replicas
+        conditions = {"AbleToScale": Condition("False", "FailedGetScale")}
+        return HpaDecision(desired_replicas=0, rescale=False, conditions=conditions, memory=memory)
+    current_replicas = target.spec_replicas
     if memory.recommendations is None:
         # This initial recommendation prevents a restarted controller from scaling down immediately.
-        memory = replace(memory, recommendations=(Recommendation(spec, now_ns),))
-    decision = HpaDecision(spec, False, {"AbleToScale": Condition("True", "SucceededGetScale")}, memory)
-    leaves_zero = hpa.min_replicas == 0 if target.scaled_to_zero is None else target.scaled_to_zero
-    if spec == 0 and not leaves_zero:
+        memory = replace(memory, recommendations=(Recommendation(current_replicas, now_ns),))
+    conditions = {"AbleToScale": Condition("True", "SucceededGetScale")}
+    decision = HpaDecision(desired_replicas=current_replicas, rescale=False, conditions=conditions, memory=memory)
+    # Scaling a target to zero by hand turns its autoscaler off. It stays on if the autoscaler itself scaled to zero.
+    may_scale_from_zero = hpa.min_replicas == 0 if target.scaled_to_zero is None else target.scaled_to_zero
+    if current_replicas == 0 and not may_scale_from_zero:
         return _inactive(decision, "ScalingDisabled")
-    if spec != 0 and not hpa.min_replicas <= spec <= hpa.max_replicas:
-        bound = min(max(spec, hpa.min_replicas), hpa.max_replicas)
+    if current_replicas != 0 and not hpa.min_replicas <= current_replicas <= hpa.max_replicas:
+        bound = min(max(current_replicas, hpa.min_replicas), hpa.max_replicas)
         return replace(decision, desired_replicas=bound, rescale=True)
     if target.selector_fault:
         return _inactive(decision, target.selector_fault)
@@ -172,31 +176,33 @@ def _decide_from_metrics(
     """Use the largest proposal, but do not scale down while any metric is unavailable."""
     tolerance = tolerance_of(hpa, config)
     proposals: list[Proposal | None] = []
-    failed = ""
+    failure_reason = ""  # of the first metric that fails
     for metric, reading in zip(hpa.metrics, readings, strict=True):
         try:
-            found = _proposal(metric, reading, target, config, tolerance, now_ns)
-            proposals.append(found if found.replicas >= 0 else replace(found, replicas=0))
+            proposal = _proposal(metric, reading, target, config, tolerance, now_ns)
+            # An Object or External metric can be negative.
+            proposals.append(proposal if proposal.replicas >= 0 else replace(proposal, replicas=0))
         except MetricUnavailable:
             proposals.append(None)
-            failed = failed or _FAILED.get(metric.type, "InvalidMetricSourceType")
+            failure_reason = failure_reason or _FAILURE_REASON_BY_TYPE.get(metric.type, "InvalidMetricSourceType")
     proposed = max((proposal.replicas for proposal in proposals if proposal is not None), default=None)
     decision = replace(decision, proposals=proposals)
-    if proposed is None or (failed and proposed < target.spec_replicas):
-        return _inactive(decision, failed)
+    if proposed is None or (failure_reason and proposed < target.spec_replicas):
+        return _inactive(decision, failure_reason)
     return _normalize(hpa, target.spec_replicas, proposed, decision, config, now_ns)
 
 
 def _proposal(
     metric: MetricSpec, reading: Reading, target: ScaleTarget, config: HpaConfig, tolerance: Tolerance, now_ns: int
 ) -> Proposal:
+    """Return the replicas that one metric asks for. Raises MetricUnavailable if it cannot be evaluated."""
     if isinstance(reading, MetricUnavailable):
         raise reading
-    if metric.type not in _FAILED:
+    if metric.type not in _FAILURE_REASON_BY_TYPE:
         raise MetricUnavailable("unknown_source", f"{metric.type!r} is not a known metric type")
     if not metric.has_target:
         raise MetricUnavailable("no_target", f"{metric.type} metrics do not support target type {metric.target_type}")
-    if isinstance(reading, tuple):
+    if isinstance(reading, tuple):  # An Object or External metric, which has values instead of samples by pod.
         if metric.target_type == "AverageValue":
             return per_pod_proposal(reading, target.status_replicas, metric.target, tolerance)
         return value_proposal(target.pods, reading, target.spec_replicas, metric.target, tolerance)
@@ -226,33 +232,46 @@ def _proposal(
 
 
 def _normalize(
-    hpa: HorizontalPodAutoscaler, spec: int, proposed: int, decision: HpaDecision, config: HpaConfig, now_ns: int
+    hpa: HorizontalPodAutoscaler,
+    current_replicas: int,
+    proposed: int,
+    decision: HpaDecision,
+    config: HpaConfig,
+    now_ns: int,
 ) -> HpaDecision:
-    stabilized, limited = _stabilize_and_limit(hpa, spec, proposed, decision.memory, config, now_ns)
+    """Turn the proposed replicas into a decision, with conditions that say whether a window or a limit changed them."""
+    stabilized, limited = _stabilize_and_limit(hpa, current_replicas, proposed, decision.memory, config, now_ns)
     conditions = {
         "AbleToScale": Condition("True", "ReadyForNewScale" if stabilized.replicas == proposed else stabilized.reason),
         "ScalingActive": Condition("True", "ValidMetricFound"),
         "ScalingLimited": Condition(str(limited.replicas != stabilized.replicas), limited.reason),
     }
     # The minimum may have been raised since the autoscaler scaled to zero.
-    replicas = max(limited.replicas, hpa.min_replicas) if spec == 0 else limited.replicas
+    replicas = max(limited.replicas, hpa.min_replicas) if current_replicas == 0 else limited.replicas
     return replace(
         decision,
         desired_replicas=replicas,
-        rescale=replicas != spec,
+        rescale=replicas != current_replicas,
         conditions=conditions,
         memory=replace(decision.memory, recommendations=stabilized.log),
     )
 
 
 def _stabilize_and_limit(
-    hpa: HorizontalPodAutoscaler, spec: int, proposed: int, memory: HpaMemory, config: HpaConfig, now_ns: int
+    hpa: HorizontalPodAutoscaler,
+    current_replicas: int,
+    proposed: int,
+    memory: HpaMemory,
+    config: HpaConfig,
+    now_ns: int,
 ) -> tuple[Stabilized, Limited]:
-    log, behavior = memory.recommendations or (), hpa.behavior
-    if behavior is None:
+    """Apply the stabilization windows, and then the limits on the replicas and on their rate of change."""
+    log = memory.recommendations or ()
+    behavior = hpa.behavior
+    if behavior is None:  # Without spec.behavior, the controller's flags apply.
         stabilized = stabilize(log, proposed, config.downscale_stabilization_ns, now_ns)
         return stabilized, clamp(
-            spec,
+            current_replicas,
             stabilized.replicas,
             hpa.min_replicas,
             hpa.max_replicas,
@@ -261,14 +280,14 @@ def _stabilize_and_limit(
         )
     stabilized = stabilize_with_behavior(
         log,
-        spec,
+        current_replicas,
         proposed,
         (behavior.scale_up.stabilization_window_seconds or 0) * SECOND_NS,
         (behavior.scale_down.stabilization_window_seconds or 0) * SECOND_NS,
         now_ns,
     )
     return stabilized, limit_rate(
-        spec,
+        current_replicas,
         stabilized.replicas,
         hpa.min_replicas,
         hpa.max_replicas,
@@ -280,4 +299,5 @@ def _stabilize_and_limit(
 
 
 def _inactive(decision: HpaDecision, reason: str) -> HpaDecision:
+    """Return the decision with the condition that the autoscaler cannot scale, for this reason."""
     return replace(decision, conditions={**decision.conditions, "ScalingActive": Condition("False", reason)})

@@ -15,7 +15,9 @@ from k8slab.operations.what_if.baseline import Baseline
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 
 
-def described(plan: CheapestNodesPlan, cluster: Settled, enlarged: Baseline, rehearsal: Rehearsal) -> CheapestNodesPlan:
+def with_drain_results(
+    plan: CheapestNodesPlan, cluster: Settled, enlarged: Baseline, rehearsal: Rehearsal
+) -> CheapestNodesPlan:
     """Return the plan with the results of its rehearsal. `enlarged` is the cluster with the new nodes."""
     after = Settled(replace(enlarged, steady_states={0: rehearsal.end}), allow=cluster.allow)
     nodes = usage(after.nodes, "after the drain")

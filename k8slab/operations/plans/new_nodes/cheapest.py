@@ -350,7 +350,7 @@ class CheapestNodes:
         for staying, spare in ((alike, reusable), ({}, {})):
             renamed = {staying.get(name, name): kind for name, kind in new_nodes.items()}
             migration = Migration(self._original, plan._keeping(staying), models, renamed, table, self._effort, spare)
-            best = migration.confirmed(room, by_number, trial)
+            best = migration.add_spare_nodes(room, by_number, trial)
             if not (best.harm and reusable):
                 break
         used = [offers.kinds[kind] for kind in self._kinds_of(best).tolist()]

@@ -32,7 +32,7 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     if finder == "blamed nodes":
         monkeypatch.setattr(spare_nodes, "_FEW_PODS", 2)
     elif finder == "simulation":
-        monkeypatch.setattr(Migration, "_estimated_spare", lambda *_: [])
+        monkeypatch.setattr(Migration, "_estimate_spare_nodes", lambda *_: [])
     plan = cheapest(UNEVEN)
     assert (plan.ok, plan.orders, plan.spare["node"].tolist()) == (True, 7, ["new-node-2"])
     assert (plan.cost_per_hour, plan.summary["drain_cost_per_hour"]) == pytest.approx((0.38, 0.57))

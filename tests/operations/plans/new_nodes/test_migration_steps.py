@@ -49,7 +49,7 @@ def migration():
 
 
 def test_old_nodes_are_ordered_by_their_largest_pod_and_get_its_kind(migration):
-    assert list(migration._suitable.items()) == [("b", SECOND), ("a", FIRST)]
+    assert list(migration._kind_for_old_node.items()) == [("b", SECOND), ("a", FIRST)]
 
 
 def test_pods_that_a_drain_refuses_or_fails_are_moved_by_hand_on_the_replaced_nodes(migration):
@@ -59,14 +59,14 @@ def test_pods_that_a_drain_refuses_or_fails_are_moved_by_hand_on_the_replaced_no
 
 def test_only_a_lack_of_room_adds_spare_nodes_and_only_within_the_limits(migration):
     crowded = [Harm("", node, lacks_room=True) for node in "bac"]
-    assert migration._nodes_against(crowded, [], count=1) == [SECOND]
-    assert migration._nodes_against(crowded, [], count=3) == [SECOND, FIRST, FIRST]
-    assert migration._nodes_against(crowded, [SECOND], count=2) == [FIRST, FIRST]
-    assert migration._nodes_against([Harm("", "a")], [], count=1) == []
+    assert migration._nodes_to_relieve(crowded, [], count=1) == [SECOND]
+    assert migration._nodes_to_relieve(crowded, [], count=3) == [SECOND, FIRST, FIRST]
+    assert migration._nodes_to_relieve(crowded, [SECOND], count=2) == [FIRST, FIRST]
+    assert migration._nodes_to_relieve([Harm("", "a")], [], count=1) == []
 
 
 def test_spare_nodes_are_numbered_after_those_of_the_plan(migration):
-    frame = migration._with_spare(replacement(), [SECOND, FIRST]).spare
+    frame = migration._plan_with(replacement(), [SECOND, FIRST]).spare
     assert frame["node"].to_dict() == {0: "new-node-2", 1: "new-node-3"}
     assert frame["instance_type"].tolist() == ["like-b", "like-a"]
     assert list(frame) == list(replacement().nodes)
@@ -85,7 +85,7 @@ def full():
 @pytest.mark.long
 def test_simulation_adds_the_spare_node_that_a_pending_pod_needs(full):
     cluster, plan, room = full
-    found = migration_of(cluster, plan, FIRST)._rehearsed(plan, [], room, {})
+    found = migration_of(cluster, plan, FIRST)._add_nodes_until_drain_succeeds(plan, [], room, {})
     assert (found.spare["node"].tolist(), found.harm, found.orders) == (["new-node-1"], "", 1)
     assert found.drained_usage["node"].tolist() == ["new-node-0", "new-node-1"]
     assert found.drained_usage["requested_cpu_milli"].tolist() == [3000, 3000]
@@ -96,14 +96,14 @@ def test_simulation_adds_the_spare_node_that_a_pending_pod_needs(full):
 @pytest.mark.long
 def test_harm_remains_if_the_catalog_allows_no_spare_node(full):
     cluster, plan, room = full
-    found = migration_of(cluster, plan, FIRST._replace(allowance=0))._rehearsed(plan, [], room, {})
+    found = migration_of(cluster, plan, FIRST._replace(allowance=0))._add_nodes_until_drain_succeeds(plan, [], room, {})
     assert (found.spare, found.harm) == (None, "default/web-1 stays Pending")
 
 
 @pytest.mark.long
 def test_plan_without_commands_is_not_simulated(full):
     cluster, plan, room = full
-    found = migration_of(cluster, replace(plan, keeps_current=True), FIRST).confirmed(room, {})
+    found = migration_of(cluster, replace(plan, keeps_current=True), FIRST).add_spare_nodes(room, {})
     assert (found.orders, found.spare) == (0, None)
 
 
