@@ -10,9 +10,9 @@ MISS: Final = "**misses**"
 FAILURES: Final = "Which other benchmarks did not pass?"
 # The text between the heading and the table of users' algorithms.
 OWN_ALGORITHM_TEXT: Final = """\
-A simulation runs in a compiled loop for as long as it can, and calls your function from there. Each row compares it
-with a minimal loop in Python that was written for that one study. That loop gives the same or nearly the same answer,
-but it models nothing else, and records no events or metrics.
+Find the kind of function that you will write in [the guide to algorithms](guides/algorithms.md), and then its row here.
+Each row compares k8slab with a minimal loop in Python that was written for that one study. The minimal loop gives the
+same or nearly the same answer, but it models nothing else, and records no events or metrics.
 
 """
 

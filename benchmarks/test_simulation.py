@@ -213,7 +213,7 @@ def test_speedup_over_event_loop(model):
     check_answer(pods.chosen)
     if model is simpy_model:
         case = f"Simulate {BASELINE_PODS:,} arrivals and completions on 5,000 nodes"
-        case += ", scaled down from a run of a whole day"
+        case += " (their share of the time of a simulated day)"
         publish_against(
             "SimPy with NumPy",
             case,

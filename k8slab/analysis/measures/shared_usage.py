@@ -44,4 +44,4 @@ def _within_row_limit(run: RunRecord, owners: list[int], step_ns: int) -> list[i
     owner_of_run = run.world.state.pod_owner[runs.pod_rows]
     rows_of_run = (np.minimum(runs.end_ns, run.until_ns) - runs.start_ns) // step_ns + 1
     total_rows = np.cumsum([rows_of_run[owner_of_run == owner].sum() for owner in owners])
-    return owners[: max(np.count_nonzero(total_rows <= MAX_SHARED_ROWS), 1)]
+    return owners[: max(int(np.count_nonzero(total_rows <= MAX_SHARED_ROWS)), 1)]

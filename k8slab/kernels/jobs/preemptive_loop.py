@@ -1,8 +1,8 @@
 """A compiled event loop for preemptive queues whose jobs keep their speed while they run.
 
 It makes the decisions of `application.jobs.preemptive_pass`, which explains them, and keeps the accounts of
-`application.jobs.progress`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are not
-in the `backlog`. It then visits the queue from the first waiting job on.
+`application.jobs.work_accounts`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are
+not in the `backlog`. It then visits the queue from the first waiting job on.
 
 The queue is stored in two sorted parts. The backlog holds the "steady" waiting jobs, whose sort keys do not change, so
 that a pass need not evaluate them. `LoopState.queue` holds all other jobs. In the code, `index` is a position in the

@@ -7,7 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import Checkpoints, QueuePolicy
-from k8slab.application.jobs.progress import _time_for
+from k8slab.application.jobs.work_accounts import _time_for
 from k8slab.domain.cluster.columns import NEVER
 from tests.support.simulation.jobs import job, nodes, run, trace
 
@@ -44,9 +44,9 @@ def test_job_that_has_held_nodes_pays_the_restart_cost(stopped_s, left_s):
     time_left_s = progress.time_left_ns(np.arange(3), work_ns, 30 * SECOND) / SECOND
     assert time_left_s.tolist() == [left_s, stopped_s + 5, 5 + 200]
     waiting = np.array([0, 2])
-    assert (progress.time_to_do_ns(waiting, work_ns[waiting]) / SECOND).tolist() == [left_s, 5 + 200]
-    assert progress.time_to_do_ns(waiting, np.array([0, NEVER])).tolist() == [2 * SECOND, NEVER]
-    assert progress.time_to_do_ns(waiting, np.array([NEVER, 0])).tolist() == [NEVER, 5 * SECOND]
+    assert (progress.pending_time_left_ns(waiting, work_ns[waiting]) / SECOND).tolist() == [left_s, 5 + 200]
+    assert progress.pending_time_left_ns(waiting, np.array([0, NEVER])).tolist() == [2 * SECOND, NEVER]
+    assert progress.pending_time_left_ns(waiting, np.array([NEVER, 0])).tolist() == [NEVER, 5 * SECOND]
 
 
 def test_resize_is_neither_a_preemption_nor_a_requeue():
