@@ -17,6 +17,7 @@ from k8slab._user_code.source_code import assigned_names, called_functions, load
 from k8slab._user_code.user_values import Variable, code_in, is_users, replace_code, variables_of
 
 # A run that is not stepped copies no larger collection or array. A plugin that learns would pay in each episode.
+# If the run changes such a value, its start state is lost, and a counterfactual raises StateConflict.
 _MAX_ITEMS: Final = 10_000
 _MAX_NUMBERS: Final = 1_000_000
 

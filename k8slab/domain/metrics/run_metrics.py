@@ -145,7 +145,7 @@ _PODS: Final = (
     ),
     _count("attempts", "scheduling attempts", "Times that the scheduler tried to place a pod", direction=None),
     *_statistics(
-        Metric("pending", "wait time", "s", "The total time that a pod was pending, over all pods"),
+        Metric("pending", "wait time", "s", "The time that each pod spent pending"),
         tuple(_STATISTICS),
         mean=_MEAN_DELAY,
         max=_LONGEST_DELAY,
@@ -535,13 +535,15 @@ _JOBS: Final = (
         "policy, so compare policies by `jain_slowdown` instead.",
         direction=HIGHER,
     ),
+    # The time on an equal share is `duration_s` * max(1, N * the job's largest share of any resource), where N is the
+    # mean number of jobs during its lifetime.
     Metric(
         "finish_time_fairness_mean",
         "mean finish-time fairness",
         "ratio",
-        "JCT over the job's run time on an equal share of the cluster (Mahajan et al., NSDI 2020). Above 1 is worse "
-        "than an equal share. That run time is `duration_s` times max(1, N times the job's largest share of any "
-        "resource), where N is the mean number of jobs during its lifetime.",
+        "JCT divided by the time that the job would take on an equal share of the cluster (Mahajan et al., NSDI 2020). "
+        "Above 1 is worse than an equal share. With 10 jobs on average, a job that needs 20 % of the cluster gets "
+        "half of that, and so would take twice its `duration_s`.",
     ),
     Metric("finish_time_fairness_max", "worst finish-time fairness", "ratio", "The maximum of the same quantity"),
     _count(
@@ -569,7 +571,8 @@ _JOBS: Final = (
         "useful_work_percent",
         "useful work",
         "percent",
-        "The share of the jobs' GPU time, or else CPU time, that went to neither overhead, lost work nor stalls",
+        "The share of the jobs' GPU time, or else CPU time, that remains without overhead, lost work, and the time for "
+        "which a failed job still held its nodes",
         direction=HIGHER,
     ),
 )
@@ -714,8 +717,8 @@ _MEASURES: Final = (
         "<name>response_time_p99_low",
         "lowest likely p99 <name>response time",
         "ms",
-        "The low end of the p99's likely range. The p99 depends on how much the CPU times vary (`sigma`) and on the "
-        "load balancer (`balancer`). The range covers the usual values of those that you did not give the reporter.",
+        "The low end of the p99's likely range. If you omit the reporter's `sigma` (how much CPU times vary) or its "
+        "`balancer`, the range covers the usual values of that argument.",
     ),
     Metric(
         "<name>response_time_p99_high",
@@ -750,8 +753,8 @@ _GUARDRAILS: Final = (
         "unserved_replicas_percent",
         "unserved replicas",
         "percent",
-        "`unavailable_mean` without the time in which initial and newly added replicas start, or wait for a node to "
-        "boot",
+        "Like `unavailable_mean`, but initial and added replicas do not count as unavailable while they start or wait "
+        "for a node to boot. Scaling up therefore does not count against an autoscaler.",
         noun="share of unserved replicas",
         guardrail=Guardrail("replicas", UNSERVED_LOAD.loss),
     ),
@@ -779,7 +782,7 @@ _GUARDRAILS: Final = (
     _count(
         "recoveries_of_false_alarms",
         "recoveries from false alarms",
-        "Recoveries whose only cause is missed heartbeats of a node that was up, with or without evictions",
+        "Recoveries that began because a working node missed heartbeats, which took its pods out of service",
     ),
     Metric(
         "recovery_mean_of_failures",

@@ -117,6 +117,13 @@ class RunExplanations(RunRecord):
         same nodes for three hours without a break, a pod of one hour therefore counts as a third of its request in the
         backlog.
 
+        After an outage, the cause remains "nodes unavailable" while the outage explains at least half of the backlog.
+        For example, an outage that cost 100 core-hours remains the cause while the waiting pods need up to 200. A
+        deleted node counts as unavailable for the rest of the run, unless it belongs to an autoscaler's node group.
+
+        A pod that a ResourceQuota rejects never exists, so only its job can have a wait. The rejection appears in the
+        history that `explain` shows.
+
         "overtaken" counts as "full" for all but the oldest pod, because another order would only move the wait to other
         pods. "preemption" and "reservation" come before the causes of a node autoscaler, and "nodes unavailable" comes
         before "scale-up limit". While Karpenter avoids its only options after a spot interruption, the cause is "nodes

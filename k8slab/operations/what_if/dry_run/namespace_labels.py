@@ -3,7 +3,8 @@
 Without a dry run, a changed label or annotation is not evaluated if its key has a domain or the word "inject", except
 for the keys of deployment tools. A dry run clears a label that nothing reads: no webhook, admission policy, network
 policy, Gateway, policy of Kyverno or Gatekeeper, or pod affinity. It never clears the labels of Kubernetes, OpenShift,
-service meshes and queue schedulers, which read them in their own code.
+service meshes and queue schedulers, which read them in their own code. Without the right to list those kinds, the
+search is skipped.
 """
 
 import json
