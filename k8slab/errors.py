@@ -170,7 +170,7 @@ class Interrupted(K8slabError, KeyboardInterrupt):
         if partial is not None:
             self.add_note(
                 "The work that had finished is in the attribute `partial` of this error. "
-                "In a notebook: import sys; result = sys.last_value.partial"
+                "In a notebook: import sys; partial = sys.last_value.partial"
             )
 
 

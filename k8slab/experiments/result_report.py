@@ -29,11 +29,21 @@ from k8slab.experiments.result_plots import differences_height
 from k8slab.units import joined
 lazy from k8slab.experiments.result import TrialResult
 
+MAX_NAMES_IN_TITLE: Final = 3
 _TESTS: Final = (
     "Runs are paired by seed, and parentheses give 95 % confidence intervals, without a correction. A difference is "
     "significant if its interval excludes 0, and a sign-flip test gives p <= 0.05 after Holm's correction within the "
     "metric. An exact difference has no test."
 )
+
+
+def title_names(names: Sequence[str], plural: str) -> str:
+    """Return the variants for a title: by name if they are few, and otherwise by their number.
+
+    >>> title_names(["fcfs", "easy"], "queues"), title_names(list("abcd"), "queues")
+    ('fcfs and easy', '4 queues')
+    """
+    return joined(names) if len(names) <= MAX_NAMES_IN_TITLE else f"{len(names):,} {plural}"
 
 
 def page(

@@ -12,7 +12,7 @@ from k8slab.analysis.runtime.metric_text import format_metric
 
 # The columns of numbers in the table of the longest waits, the most important first.
 _FACTS: Final = (LABELS.at, LABELS.requested, LABELS.free, LABELS.most_free, LABELS.place, LABELS.pending)
-_ESTIMATED: Final = " Shares with a margin (95 % confidence) are estimated from a sample of moments."
+_ESTIMATED: Final = " A range is the 95 % confidence interval of a share that is estimated from a sample of moments."
 
 
 def causes_section(causes: Mapping[str, pd.DataFrame], kind: str, scope: str = "") -> dict[str, Any]:
@@ -29,8 +29,9 @@ def causes_section(causes: Mapping[str, pd.DataFrame], kind: str, scope: str = "
 
 
 def _share_text(row: Mapping[Any, Any]) -> str:
-    margin = f" ± {row['margin_percent']:.1f}" if row["margin_percent"] else ""
-    return f"{format_metric(row['wait_s'], 's')} ({row['wait_percent']:.1f}{margin} %)".replace(" ", "\u00a0")
+    share, margin = row["wait_percent"], row["margin_percent"]
+    percent = f"{max(share - margin, 0):.1f} to {min(share + margin, 100):.1f}" if margin else f"{share:.1f}"
+    return f"{format_metric(row['wait_s'], 's')} ({percent} %)".replace(" ", "\u00a0")
 
 
 def longest_table(longest: pd.DataFrame, evidence: Sequence[Evidence] | None, kind: str) -> pd.DataFrame:

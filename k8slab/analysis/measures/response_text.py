@@ -4,10 +4,19 @@ from typing import Final
 
 lazy import pandas as pd
 
+from k8slab.analysis.measures.replica_queues import MAX_SETTLING_S, MAX_UTILIZATION, Doubt
 from k8slab.analysis.runtime.metric_text import format_in_text
 
 # At these, the p99 of the CPU times is 3 and 33 times their median.
 USUAL_SIGMAS: Final = (0.5, 1.5)
+DOUBT_TEXTS: Final = {
+    Doubt.BACKLOG: "they met a backlog",
+    Doubt.HIGH_UTILIZATION: f"their replica was more than {MAX_UTILIZATION:.0%} busy",
+    Doubt.BUSY_NODE: "their replica competed with others for a busy node",
+    Doubt.SLOW_SETTLING: f"their queue takes over {MAX_SETTLING_S:.0f} s to settle",
+    Doubt.JUMP: "their percentiles jump with a small change of the load",
+    Doubt.RARE_REQUESTS: "their percentiles depend on a few very long requests",
+}
 
 
 def spread_text(sigma: float | None) -> str:

@@ -113,10 +113,19 @@ def run_clauses(run: RunRecord) -> list[Clause]:
     for setting in SETTINGS:
         if setting.name not in _STATED_ELSEWHERE and setting.name not in ineffective:
             rows = setting.other_rows(simulation)
-            clauses += statements(f"For the {row.kind}, we used {row.text.replace(': ', ' = ')}." for row in rows)
+            clauses += statements(_setting_sentence(row.kind, row.text) for row in rows)
             clauses += object_clauses(setting.objects_in(simulation))
     clauses += statements([] if simulation.call_graph is None else _CALL_GRAPH_METHODS)
     return [*clauses, *statements(_usage_sentences(simulation)), *_failure_clauses(run)]
+
+
+def _setting_sentence(kind: str, text: str) -> str:
+    """State a setting. An object that is named after its class, as in "autoscaler Smart", has that name only once."""
+    text = text.replace(": ", " = ")
+    class_name, parenthesis, attributes = text.partition(" (")
+    if kind.endswith(f" {class_name}"):
+        return f"We used the {kind}{parenthesis}{attributes}."
+    return f"For the {kind}, we used {text}."
 
 
 def _workload_clauses(simulation: RunInputs) -> list[Clause]:

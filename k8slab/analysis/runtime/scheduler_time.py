@@ -4,20 +4,18 @@ import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.analysis.trials.amounts import gap_number
-from k8slab.domain.arrays import Floats
 from k8slab.domain.metrics.run_metrics import BUSY, CONFLICTS
 from k8slab.kernels.runtime.decision_columns import CONFLICT
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 
-def work_sentence(conflicts: float | Floats, busy_percent: float | Floats) -> str:
-    """Give the conflicts and the busy share of one run, or their ranges over variants. NaN stands for no schedulers."""
-    count, share = (
-        " to ".join(dict.fromkeys(gap_number(end, is_whole=is_count) for end in (np.nanmin(values), np.nanmax(values))))
-        for values, is_count in ((conflicts, True), (busy_percent, False))
-    )
+def work_sentence(conflicts: float, busy_percent: float, variant: str = "") -> str:
+    """Give the conflicts and the busy share of one run, or of the variant that the words `variant` name."""
+    count = gap_number(conflicts, is_whole=True)
     noun = "conflict" if count == "1" else "conflicts"
-    return f"The schedulers had {count} binding {noun}, and were busy {share} % of the time."
+    return (
+        f"The schedulers had {count} binding {noun}{variant}, and were busy {gap_number(busy_percent)} % of the time."
+    )
 
 
 class SchedulerReporter(Reporter):

@@ -1,6 +1,7 @@
 """The numbers of an answer: few significant digits, the unit after the number, and changes in percent."""
 
 import math
+from collections.abc import Iterable
 from typing import Final
 
 import numpy as np
@@ -8,10 +9,14 @@ import numpy as np
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.metric import Metric
 from k8slab.units import format_duration
+lazy from k8slab.analysis.trials.statistics import Interval
 
 _LEVEL_DIGITS: Final = 3
+# Values that differ by less than a millionth are equal, so no difference needs more digits.
+_MAX_DIGITS: Final = 8
 # Changes in percent are hard to read outside these limits, so a text gives a factor.
 _PERCENT_RANGE: Final = (-95, 200)
+_DAY_S: Final = 86_400
 _DURATION_NS: Final = {"s": SECOND_NS, "ms": SECOND_NS // 1000}
 
 
@@ -50,21 +55,68 @@ def level(record: Metric, value: float, *, is_whole: bool = False) -> str:
     return f"{number(value, is_whole=is_whole)} {record.symbol}".rstrip()
 
 
-def gap_text(record: Metric, *ends: float, signed: bool = False) -> str:
-    """Return a difference, or a range of differences, with the unit.
+class ComparedValues:
+    """Formats two means and their difference with equal decimals, so that the numbers of a sentence add up.
 
-    >>> gap_text(Metric("wait", "wait", "s"), -1.234, 90, signed=True), gap_text(Metric("n", "pods", "count"), 2, 3)
-    ('-1.2s to +1m 30s', '2 to 3 pods')
+    The decimals show three digits of the larger mean, two of the difference, and one of each further lead.
+
+    >>> gap = Interval(-2.5, -3.14, -1.9)
+    >>> values = ComparedValues(Metric("nodes", "nodes", "count"), [161.9, 164.4], gap)
+    >>> values.level(161.9), values.level(164.4), values.difference(gap)
+    ('161.9', '164.4', '-2.5, 95 % CI -3.1 to -1.9')
     """
-    if record.unit in _DURATION_NS:
-        texts = [("+" if signed and end > 0 else "") + _duration(record, end, 2) for end in ends]
-        return " to ".join(dict.fromkeys(texts))
-    text = " to ".join(dict.fromkeys(gap_number(end, signed=signed) for end in ends))
-    is_one = text.lstrip("+-") == "1"
-    if record.is_share:
-        return f"{text} percentage point{'' if is_one else 's'}"
-    things = "" if record.noun or is_one else record.things  # A label that needs a noun is no plural.
-    return f"{text} {things or record.symbol}".rstrip()
+
+    def __init__(self, record: Metric, means: Iterable[float], gap: Interval, leads: Iterable[float] = ()) -> None:
+        self._record = record
+        sizes = [abs(mean) for mean in means]
+        # The digits of a difference that is small beside its interval mean little.
+        gap_size = np.nanmax([abs(gap.mean), (gap.high - gap.low) / 2])
+        largest = max(*sizes, gap_size)
+        steps = [*leads, gap.mean if abs(gap.mean) > gap_size / 100 else 0]
+        needed = [_decimals(largest, _LEVEL_DIGITS), _decimals(gap_size, 2), *(_decimals(step, 1) for step in steps)]
+        self._decimals = min(max(needed), _decimals(largest, _MAX_DIGITS))
+        # Numbers such as 0.09 and 0.04 need no trailing zeros.
+        numbers = np.nan_to_num([*sizes, gap.low, gap.high, *steps])
+        while self._decimals and np.allclose(numbers, numbers.round(self._decimals - 1), rtol=1e-9, atol=0):
+            self._decimals -= 1
+        # "1m 30s" has no decimals, and "1d 2h 3m" has no seconds. A small difference needs plain numbers instead.
+        self._unit_ns = _DURATION_NS.get(record.unit, 0)
+        largest_s = largest * self._unit_ns / SECOND_NS
+        resolution_s = 60 if largest_s >= _DAY_S else 1
+        self._is_clock_time = largest_s >= 60 and gap_size * self._unit_ns / SECOND_NS >= 10 * resolution_s
+
+    def level(self, mean: float) -> str:
+        """Return a mean with its unit."""
+        return self._with_unit(self._number(mean), self._record.symbol)
+
+    def difference(self, gap: Interval) -> str:
+        """Return a difference with its sign and unit, and its confidence interval unless both ends look the same."""
+        amount = self._number(gap.mean, signed=True)
+        points = "point" if amount in ("+1", "-1") else "points"
+        text = self._with_unit(amount, points if self._record.is_share else self._record.symbol)
+        low = self._number(gap.low)
+        high = self._number(gap.high, signed=gap.low < 0)
+        return text if low == high else f"{text}, 95 % CI {low} to {high}"
+
+    def _with_unit(self, number_text: str, unit: str) -> str:
+        return number_text if self._unit_ns else f"{number_text} {unit}".rstrip()
+
+    def _number(self, value: float, *, signed: bool = False) -> str:
+        """Return a number. Only a duration has its unit, because the ends of its interval can have different ones."""
+        if not math.isfinite(value):
+            return "n/a"
+        sign = "+" if signed and value > 0 else ""
+        if self._is_clock_time:
+            return sign + _duration(self._record, value, 2)
+        text = f"{value:,.{self._decimals}f}"
+        if not round(value, self._decimals):  # "-0.0" would hide whether an interval includes zero.
+            text = number(round(value, self._decimals + _MAX_DIGITS), 2)
+        return sign + text + (self._record.unit if self._unit_ns else "")
+
+
+def _decimals(value: float, digits: int) -> int:
+    """Return the decimals that show this many significant digits of a value. Zero needs none."""
+    return max(digits - 1 - math.floor(math.log10(abs(value))), 0) if value else 0
 
 
 def _duration(record: Metric, value: float, digits: int) -> str:
@@ -82,33 +134,28 @@ def percent_change(record: Metric, gap: float, reference: float) -> float:
     return 100 * gap / reference
 
 
-def is_large(percent: float) -> bool:
-    """Return whether a text gives a change as a factor. A fall to zero has none."""
-    return percent >= _PERCENT_RANGE[1] or -100 < percent <= _PERCENT_RANGE[0]
+def relative_text(percent: float) -> str:
+    """Return a change for a table or a plot: in percent, or as a factor if it is large. A fall to zero has no factor.
 
-
-def relative_text(*percents: float, signed: bool = False) -> str:
-    """Return a change, or the range of two changes in the same direction: in percent, or as factors if one is large.
-
-    >>> relative_text(-49, signed=True), relative_text(42_000), relative_text(-99), relative_text(50, 400)
-    ('-49 %', '421-fold', '100-fold', '1.5- to 5-fold')
+    >>> relative_text(-49), relative_text(42_000), relative_text(-99)
+    ('-49 %', '421-fold', '100-fold')
     """
-    if any(map(is_large, percents)) and -100 not in percents:
-        factors = [1 + percent / 100 for percent in percents]
-        return "- to ".join(dict.fromkeys(gap_number(max(factor, 1 / factor)) for factor in factors)) + "-fold"
-    texts = (gap_number(percent if signed else abs(percent), signed=signed) for percent in percents)
-    return f"{' to '.join(dict.fromkeys(texts))} %"
+    if percent >= _PERCENT_RANGE[1] or -100 < percent <= _PERCENT_RANGE[0]:
+        factor = 1 + percent / 100
+        return f"{gap_number(max(factor, 1 / factor))}-fold"
+    return f"{gap_number(percent, signed=True)} %"
 
 
-def change(record: Metric, gap: float, reference: float, *, signed: bool = False) -> str:
-    """Return a difference relative to the reference, or else in its own unit. Unless `signed`, only its size.
+def change(record: Metric, gap: float, reference: float) -> str:
+    """Return a difference for a plot: relative to the reference, or else in its own unit.
 
     >>> wait, share = Metric("wait", "wait", "s"), Metric("used", "used", "percent")
-    >>> change(wait, -119, 242), change(wait, 3, 0, signed=True), change(share, 0.418, 12.7)
-    ('49 %', '+3s', '0.42 percentage points')
+    >>> change(wait, -119, 242), change(wait, 3, 0), change(share, 0.418, 12.7)
+    ('-49 %', '+3s', '+0.42 pp')
     """
     percent = percent_change(record, gap, reference)
-    if math.isnan(percent):
-        # The subject of the sentence says what is counted.
-        return gap_text(record._replace(noun=record.subject), gap if signed else abs(gap), signed=signed)
-    return relative_text(percent, signed=signed)
+    if not math.isnan(percent):
+        return relative_text(percent)
+    if record.unit in _DURATION_NS:
+        return ("+" if gap > 0 else "") + _duration(record, gap, 2)
+    return f"{gap_number(gap, signed=True)} {'pp' if record.is_share else record.symbol}".rstrip()

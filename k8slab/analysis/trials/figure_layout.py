@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 import numpy as np
 lazy from matplotlib.axes import Axes
 
-from k8slab.analysis.trials.labels import describe_combination, label_text
+from k8slab.analysis.trials.labels import label_text, readable_combination
 from k8slab.domain.arrays import Floats
 lazy from k8slab.analysis.trials.contrast import Contrast
 
@@ -63,7 +63,7 @@ def layout_of(contrast: Contrast) -> Layout:
         return Layout("", None, rows, series, [""] * len(keys), shown)
 
     def described(parameters: Sequence[str]) -> list[str]:
-        return [describe_combination({name: row[name] for name in parameters}) for row in records]
+        return [readable_combination({name: row[name] for name in parameters}) for row in records]
 
     records = [dict(zip(keys, row, strict=True)) for row in keys.astype(object).to_numpy()]
     # Example: a grid of policy, load (30, 60, 90) and zones (1, 3) has the baseline {"policy": "fgd"}. Then policy

@@ -58,13 +58,6 @@ class Pairing(NamedTuple):
         names = trials.built_keys.iloc[:, 0].tolist()
         return cls(trials, trials.baselines_named(baseline), names, [""] * len(names))
 
-    def by_condition(self) -> Ints:
-        """Return int64[names, conditions]: the numbers of the variants."""
-        rows: dict[str, list[int]] = {}
-        for variant, name in enumerate(self.names):
-            rows.setdefault(name, []).append(variant)
-        return np.array(list(rows.values()))
-
     def short_names(self) -> Sequence[str]:
         """Return `names` without the name of the parameter, if its values are names themselves, such as of policies."""
         values = list(map(str, self.trials.built_keys[self.compared[0]])) if len(self.compared) == 1 else [""]

@@ -6,9 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, Self
 
 from k8slab.domain.metrics.directions import HIGHER, LOWER
-from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, K8slabError, UnknownName
-from k8slab.units import joined
 lazy from k8slab.analysis.trials.trials import Trials
 
 MetricNames = str | Iterable[str] | None
@@ -109,10 +107,4 @@ def _directions(
     if directed is None or _UNASSIGNED not in directions:
         return directions
     direction = directions[_UNASSIGNED]
-    assigned = dict.fromkeys([name for name in metrics if name not in directed] or metrics[:1], direction)
-    if list(assigned) != [metrics[0]]:
-        warn_of_input(
-            f"better={direction!r} was applied to {joined(list(assigned))}, as to every metric without a direction of "
-            f"its own. To confirm or change this, pass a mapping: better={assigned}."
-        )
-    return assigned
+    return dict.fromkeys([name for name in metrics if name not in directed] or metrics[:1], direction)

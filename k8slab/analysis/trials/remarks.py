@@ -7,7 +7,7 @@ import numpy as np
 from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.outcomes import LATE_POD_METRICS, NEVER_PLACED, differ_by_a_late_pod
 from k8slab.analysis.runtime.scheduler_time import work_sentence
-from k8slab.analysis.trials.findings import HEDGE
+from k8slab.analysis.trials.findings import finding_of
 from k8slab.analysis.trials.study import Study
 from k8slab.domain.metrics.run_metrics import BUSY, CONFLICTS
 from k8slab.domain.metrics.study_metrics import definition_of
@@ -15,21 +15,19 @@ from k8slab.units import joined
 
 
 def scheduler_sentences(study: Study, metrics: Sequence[str]) -> str:
-    """Give the conflicts, the busy share and a clear change of the wait; empty without the setting `schedulers`."""
+    """Give the variant with the most conflicts, and a clear change of the wait; empty without `schedulers`."""
     trials = study.contrasts[0].trials
     if not (trials.column(BUSY) and trials.column(CONFLICTS)):  # A user's own number can have one of these names.
         return ""
-    work = work_sentence(*(trials.used_means(trials.column(name)) for name in (CONFLICTS, BUSY)))
+    conflicts, busy_percent = (trials.used_means(trials.column(name)) for name in (CONFLICTS, BUSY))
+    worst = int(np.lexsort(np.nan_to_num([busy_percent, conflicts], nan=-1))[-1])
+    name = study.contrasts[0].describe(worst)
+    work = work_sentence(conflicts[worst], busy_percent[worst], f" with {name}" if name else "")
     leads_with_delay = any(one.topic == "delay" for one in filter(None, map(outcome_of, metrics[:1])))
     if leads_with_delay or trials.column("pending_mean") in ("", *metrics):
         return work
     wait = study.contrast(trials.column("pending_mean"))
-    if not wait.has_clear_difference:
-        return work
-    variant = max(filter(wait.is_clear, wait.others), key=lambda one: abs(wait.tests[one].interval.mean))
-    own, other = map(wait.level, wait.shared_means([variant, wait.baselines[variant]]))
-    against = f"against {other} with {wait.short_baseline}{'' if wait.is_distinguishable(variant) else HEDGE}"
-    return f"{work} The mean wait is {own} with {wait.describe(variant)}, {against}."
+    return f"{work} {finding_of(wait, is_brief=True).sentences[0]}" if wait.has_clear_difference else work
 
 
 def late_pod_note(study: Study, metrics: Sequence[str]) -> str:

@@ -115,6 +115,11 @@ class Trials:
         return names
 
     @property
+    def seed_noun(self) -> str:
+        """The word for one repetition in a text."""
+        return "sample" if self.blocks else "seed"
+
+    @property
     def added(self) -> list[str]:
         """The columns that the user has added so far."""
         return [] if self.users_frame is None else list(filter(self.is_added, self.users_frame.columns.unique()))
@@ -201,7 +206,7 @@ class Trials:
 
     def values(self, metric: str) -> Floats:
         """Return float64[variants, seeds], with NaN where there is no finite value."""
-        self.warn(metric)
+        self.warn_unasked([metric])
         values = self._counted_values(metric)
         return np.where(np.isfinite(values), values, np.nan)
 
@@ -299,11 +304,18 @@ class Trials:
         shown = findings[:_MAX_METRICS_WARNED]
         if further := len(findings) - len(shown):
             shown.append(f"values are also missing in {counted(further, 'further metric')}")
-        message = (
-            f"{'; '.join(shown)}. The means leave out those runs, so a variant that lacks them is not ranked. "
-            "Give each run a finite value, such as an upper bound."
-        )
+        message = f"{'; '.join(shown)}. The means leave out those runs, so a variant that lacks them is not ranked."
+        if any(self.record(name).is_users and self._finding(name) for name in names):
+            message += " Give each run a finite value, such as an upper bound."
         emit_warnings([Notice("missing-metric", message, len(findings))])
+
+    def warn_unasked(self, metrics: Sequence[str]) -> None:
+        """Like `warn`, for metrics that the user may not have asked for.
+
+        The user cannot repair a built-in metric, and tables and plots mark its missing values. So these get no warning.
+        """
+        self.warn_of_overwrites(self.select(metrics))
+        self.warn([name for name in metrics if self.record(name).is_users])
 
     def warn_of_overwrites(self, metrics: Iterable[str]) -> None:
         """Warn of the metrics that keep their values although the user has overwritten them."""
@@ -314,8 +326,8 @@ class Trials:
         """Say in how many runs a metric is NaN or infinite, or return ""."""
         omissions = self.omissions(metric)
         # A variant without any value has no mean that could mislead. It may simply lack the feature that is measured.
-        missing = omissions.missing[omissions.used.any(axis=1)]
-        counts = {"NaN": int(missing.sum()), "infinite": int(omissions.infinite.sum())}
+        misleads = omissions.missing[omissions.used.any(axis=1)].any()
+        counts = {"NaN": int(omissions.missing.sum()) if misleads else 0, "infinite": int(omissions.infinite.sum())}
         parts = [f"{kind} in {counted(count, 'run')}" for kind, count in counts.items() if count]
         return f"{metric} is {joined(parts)}" if parts else ""
 
@@ -358,7 +370,7 @@ class Trials:
 
     def intervals(self, metric: str) -> pd.DataFrame:
         """Return the mean of each variant with its confidence interval and the number of seeds that have a value."""
-        self.warn(metric)
+        self.warn_unasked([metric])
         if (key := self.cache_key(metric)) not in self._intervals:
             values = self.values(metric)
             rows = []

@@ -2,34 +2,42 @@
 
 from collections.abc import Iterable
 
-from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
-lazy from k8slab.analysis.trials.statistics import Difference
+from k8slab.analysis.trials.contrast import Clarity, Contrast
+from k8slab.analysis.trials.findings import sentence
 
 
 def unsettled_note(*contrasts: Contrast) -> str:
-    """Return `unsettled_text` for the ranked differences of some metrics."""
-    tests = [test for one in contrasts for variant, test in one.tests.items() if one.verdict(variant) != NOT_RANKED]
-    return unsettled_text(tests, is_resampled=any(one.trials.blocks for one in contrasts))
+    """Return the `seeds_advice` for a table that has all differences in some metrics."""
+    return seeds_advice((contrast, variant) for contrast in contrasts for variant in contrast.others)
 
 
-def unsettled_text(tests: Iterable[Difference], *, is_resampled: bool = False) -> str:
-    """Explain the unsettled difference that needs the most seeds, or else a lack of seeds that allowed no test."""
-    tests = [test for test in tests if not test.is_unseen]
-    open_tests = [test for test in tests if test.is_unsettled]
-    if not open_tests and all(test.verdict in ("equal", "too few seeds") for test in tests):
-        open_tests = [test for test in tests if test.verdict == "too few seeds"]
-    if not open_tests:
+def seeds_advice(differences: Iterable[tuple[Contrast, int]]) -> str:
+    """Explain the unsettled difference that needs the most seeds, or else a lack of seeds that allowed no test.
+
+    differences : those that the reader sees, each as a contrast and the number of a variant
+    """
+    tests = {
+        (contrast, variant): contrast.tests[variant]
+        for contrast, variant in differences
+        if contrast.clarity(variant) not in (Clarity.NOT_RANKED, Clarity.EQUAL)
+    }
+    candidates = [key for key, test in tests.items() if test.is_unsettled]
+    if not candidates and all(test.verdict == "too few seeds" for test in tests.values()):
+        candidates = list(tests)
+    if not candidates:
         return ""
-    test = max(open_tests, key=lambda test: test.evidence.to_settle)
-    found = test.evidence
+    contrast, variant = max(candidates, key=lambda key: tests[key].evidence.to_settle)
+    test = tests[contrast, variant]
+    evidence = test.evidence
     if test.lacks_pairs:
-        return f"A significant difference needs at least {found.least} seeds."
+        lack = f", but {contrast.missing_pairs}" if contrast.missing_pairs else ""
+        return f"A significant difference needs at least {evidence.least} seeds{lack}."
     if test.verdict == "too few seeds":
-        tied = f"{found.ties:,} of {found.pairs:,} {'is' if found.ties == 1 else 'are'} tied"
-        cause = f"A test needs {found.least} seeds that differ, but {tied}"
-    elif found.comparisons > 1:
-        cause = f"An interval excludes zero, but its test fails after correction for {found.comparisons:,} comparisons"
+        cause = f"cannot be tested, because it is zero in {evidence.ties:,} of {evidence.pairs:,} seeds"
+    elif evidence.comparisons > 1:
+        cause = f"is not significant after the correction for {evidence.comparisons:,} comparisons"
     else:
-        cause = f"An interval excludes zero, but the stricter sign-flip test gives p = {test.p_value:.2g}"
-    remedy = "a longer trace" if is_resampled else f"about {found.to_settle:,} seeds"
-    return f"{cause}; {remedy} would {'settle it' if test.is_unsettled else 'allow a test'}."
+        cause = f"is not significant (p = {test.p_value:.2g}), although its interval excludes zero"
+    remedy = "a longer trace" if contrast.trials.blocks else f"about {evidence.to_settle:,} seeds"
+    gain = "settle it" if test.is_unsettled else "allow a test"
+    return sentence(f"{contrast.name_difference(variant)} {cause}; {remedy} would {gain}")

@@ -13,6 +13,11 @@ _SYMBOLS: Final = {
     "percentage points": "pp",
     **dict.fromkeys((*_COUNTED, *_NAMED_UNITS, "ratio", "index", "flag", "money"), ""),
 }
+# The units that the last word of a user's name can state. "min" and "m" are missing, because they are ambiguous.
+_UNIT_WORDS: Final = {
+    **{word: word for word in ("percent", "s", "ms", "us", "ns", "bytes")},
+    **{"seconds": "s", "mib": "MiB", "gib": "GiB", "kwh": "kWh"},
+}
 # The `work` of the guardrails that measure how late work is done, and not how much is left undone.
 LATE_JOBS: Final = "late pods and jobs"
 LATE_REQUESTS: Final = "late requests"
@@ -152,9 +157,9 @@ class Metric(NamedTuple):
 
     @property
     def subject(self) -> str:
-        """A singular noun phrase with its article. A user's metric reads badly as prose, so it keeps its name."""
+        """A singular noun phrase with its article. A user's metric reads badly as prose, so it is its heading."""
         if self.is_users:
-            return self.name
+            return self.heading
         label = self.label.partition(" (")[0]
         if label.partition(" ")[0].endswith("'s"):
             return label
@@ -177,13 +182,26 @@ def unit_symbol(unit: str) -> str:
     return _SYMBOLS.get(unit, unit)
 
 
+def split_unit(name: str) -> tuple[str, str]:
+    """Return a user's name without the unit that its last word states, and that unit or else "".
+
+    >>> split_unit("rtt_ms"), split_unit("jobs_per_s"), split_unit("s")
+    (('rtt', 'ms'), ('jobs_per_s', ''), ('s', ''))
+    """
+    stem, _, last_word = name.replace(" ", "_").rpartition("_")
+    is_rate = stem.rpartition("_")[2] == "per"
+    if not stem or is_rate or last_word not in _UNIT_WORDS:
+        return name, ""
+    return name[: len(stem)], _UNIT_WORDS[last_word]
+
+
 def users_metric(name: str, unit: str = "") -> Metric:
     """Return the record of a metric that a user defined. It has no direction.
 
-    >>> users_metric("hit_percent").heading, users_metric("score").direction
-    ('hit (%)', None)
+    >>> users_metric("hit_percent").heading, users_metric("rtt_ms").heading, users_metric("score").direction
+    ('hit (%)', 'rtt (ms)', None)
     """
-    label = name.replace("_", " ")
-    if not unit and label.endswith(" percent"):
-        label, unit = label.removesuffix(" percent"), "percent"
-    return Metric(name, label, unit, direction=None, is_users=True)
+    stem, named_unit = split_unit(name)
+    if unit and unit_symbol(unit) != unit_symbol(named_unit):
+        stem = name
+    return Metric(name, stem.replace("_", " "), unit or named_unit, direction=None, is_users=True)

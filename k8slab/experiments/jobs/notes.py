@@ -12,7 +12,7 @@ import numpy as np
 from k8slab.analysis.jobs.shown_waits import completion_metric, mean_wait, omitted_wait_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
-from k8slab.analysis.trials.amounts import change, level
+from k8slab.analysis.trials.amounts import level
 from k8slab.analysis.trials.findings import Finding, sentence
 from k8slab.domain.metrics.directions import HIGHER, LOWER
 from k8slab.domain.metrics.run_metrics import STRANDED, WORKFLOW_JCT
@@ -86,24 +86,26 @@ def _unfinished(result: QueueComparison) -> str:
 def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding, *, is_asked: bool) -> Finding:
     """Add the ranking of the samples to the finding about a metric, if that metric is stated or comes first.
 
-    An order can stand although the size of the difference is unclear. The ranking then replaces the finding, which
-    would deny that order.
+    An order can stand although the size of the difference is unclear. The ranking then replaces a finding that would
+    deny that order.
     """
     ranks = _ranks(result, contrast.metric)
     unequal = [rank for rank in ranks if rank.lower or rank.higher]
     if not unequal:
         return finding
     if contrast.direction == HIGHER:
-        ranks.reverse()
-    sentences = [_sample_counts(contrast, ranks), _order_doubts(ranks)]
-    standing = [contrast.names.index(rank.queue) for rank in unequal if not rank.doubt]
-    if all(map(contrast.is_distinguishable, standing)):
-        return finding._replace(sentences=[*finding.sentences, *sentences]) if is_asked else finding
-    favored = []
-    for variant in contrast.others:
-        favored += contrast.better_sides(variant, contrast.means[variant], contrast.means[contrast.baselines[variant]])
-    baseline = f"With {contrast.baseline}, it is {contrast.level(contrast.means[contrast.baselines[0]])}."
-    return Finding([sentences[0], baseline, sentences[1]], favored, is_firm=bool(standing))
+        unequal.reverse()
+    standing = [rank for rank in unequal if not rank.doubt]
+    unproven = [rank for rank in standing if not contrast.is_distinguishable(contrast.names.index(rank.queue))]
+    doubts = _order_doubts(contrast, ranks)
+    if finding.is_tie and unproven:
+        favored = contrast.better_sides(contrast.names.index(unproven[0].queue))
+        return Finding([_sample_count(contrast, unproven[0], has_means=True)], favored, notes=[doubts])
+    if not is_asked:
+        return finding
+    quoted = [rank for rank in unequal if contrast.names.index(rank.queue) in finding.quoted]
+    counts = [_sample_count(contrast, rank, has_means=False) for rank in quoted[:1]]
+    return finding._replace(notes=[*finding.notes, paragraph(*counts, doubts)])
 
 
 def _ranks(result: QueueComparison, metric: str) -> list[Rank]:
@@ -113,53 +115,28 @@ def _ranks(result: QueueComparison, metric: str) -> list[Rank]:
     return [Rank(*row) for row in result.ranking(metric=metric).itertuples(index=False) if row.samples]
 
 
-def _sample_counts(contrast: Contrast, ranks: list[Rank]) -> str:
-    """Say in how many samples each queue is below or above the baseline, and by how much on average."""
-    ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
-    first, *others = (rank for rank in ranks if rank.queue not in ties)
-    side, count = _usual_side(first)
-    claim = f"{contrast.record.subject} is {side} with {first.queue} than with {first.baseline}"
-    share = f"{count:,} of {counted(first.samples, 'sample')}"
-    sentences = [sentence(f"{claim} in {share}, {_average_gap(contrast, first)} on average")]
-    clauses = []
-    for rank in others:
-        side, count = _usual_side(rank)
-        clauses.append(f"{side} with {rank.queue} in {counted(count, 'sample')} ({_average_gap(contrast, rank)})")
-    if clauses:
-        sentences.append(f"It is {joined(clauses)}.")
-    if ties:
-        sentences.append(f"In every sample, {joined(ties)} tied with {first.baseline}.")
-    return " ".join(sentences)
-
-
-def _usual_side(rank: Rank) -> tuple[str, int]:
-    """Return whether a queue is lower or higher than the baseline in more samples, and the number of these."""
+def _sample_count(contrast: Contrast, rank: Rank, *, has_means: bool) -> str:
+    """Say in how many samples a queue is on its usual side of the baseline."""
     is_lower = rank.ratio < 1 if rank.lower == rank.higher else rank.lower > rank.higher
-    return (LOWER, rank.lower) if is_lower else (HIGHER, rank.higher)
+    side, count = (LOWER, rank.lower) if is_lower else (HIGHER, rank.higher)
+    claim = f"{contrast.record.subject} is {side} with {rank.queue} than with {rank.baseline}"
+    claim += f" in {count:,} of {counted(rank.samples, 'sample')}"
+    if has_means:
+        means = contrast.shared_means([contrast.names.index(rank.queue), contrast.names.index(rank.baseline)])
+        claim += f": {contrast.level(means[0])} against {contrast.level(means[1])} on average"
+    return sentence(claim)
 
 
-def _average_gap(contrast: Contrast, rank: Rank) -> str:
-    """Give the size of a queue's mean difference, and its direction if most samples have the other one."""
-    variant = contrast.names.index(rank.queue)
-    value, reference = contrast.shared_means([variant, contrast.names.index(rank.baseline)]).tolist()
-    size = change(contrast.record, value - reference, contrast.percent_base(variant, reference))
-    side = LOWER if value < reference else HIGHER
-    usual_side, _ = _usual_side(rank)
-    if side != usual_side:
-        return f"but {size} {side}"
-    return size if size.endswith("-fold") else f"by {size}"
-
-
-def _order_doubts(ranks: list[Rank]) -> str:
+def _order_doubts(contrast: Contrast, ranks: list[Rank]) -> str:
     """Name the queues whose order is in doubt. Another note says if nothing was checked against the trace."""
     clauses = []
     for doubt, reason in _ORDER_DOUBTS.items():
         if queues := [rank.queue for rank in ranks if rank.doubt == doubt]:
             clauses.append(f"for {joined(queues)} ({reason})")
     if clauses:
-        return f"The ranking is in doubt {joined(clauses)}."
-    if ranks and not any(rank.doubt for rank in ranks):
-        return "The trace itself gives the same order."
+        return f"The ranking by {contrast.record.subject} is in doubt {joined(clauses)}."
+    if not any(rank.doubt for rank in ranks):
+        return f"The trace itself gives the same order in {contrast.record.subject}."
     return ""
 
 

@@ -28,7 +28,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.run_metrics import WORKFLOW_JCT
 from k8slab.experiments.jobs.ranking import format_ratio
 from k8slab.experiments.result_plots import TrialPlots
-from k8slab.experiments.result_report import differences_sections, page
+from k8slab.experiments.result_report import differences_sections, page, title_names
 from k8slab.units import counted, format_duration
 lazy from k8slab.experiments.jobs.comparison import QueueComparison
 
@@ -96,7 +96,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         details += _sections(comparison, distributions)
     sections += [*remedies, *about.get("sections", ())]
     details.append(_inputs(comparison, source, about["inputs"]))
-    title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
+    title = f"{title_names(list(comparison.runs), 'queue policies')} on {source.partition(',')[0]}"
     # The note of the section "Intervals" has the warning about unreliable intervals.
     notices = [notice for notice in comparison.notices if notice.code != "unreliable-interval"]
     return page(comparison, title, lead, facts, [*sections, *folded(details)], notices)

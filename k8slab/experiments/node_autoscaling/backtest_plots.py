@@ -21,7 +21,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metrics.directions import ZERO
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
-from k8slab.experiments.result_report import differences_sections, means_section, page
+from k8slab.experiments.result_report import differences_sections, means_section, page, title_names
 from k8slab.units import counted, format_duration, joined
 lazy from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 
@@ -62,7 +62,8 @@ def render(result: Backtest) -> str:
         figures = [_embedded_pareto(result, metric) for metric in of_reporters]
         sections.append(section("Metrics of reporters", figures=figures))
     sections += differences_sections(result, metrics)
-    return page(result, f"Backtest of {joined(result.names)}", lead, facts, sections, manifest.get("notices", ()))
+    title = f"Backtest of {title_names(result.names, 'autoscalers')}"
+    return page(result, title, lead, facts, sections, manifest.get("notices", ()))
 
 
 def _timeline_figures(result: Backtest) -> list[dict[str, str]]:

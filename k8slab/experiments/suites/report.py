@@ -5,10 +5,9 @@ from typing import Any
 
 from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.reports.page import Section, embed_plot, section
-from k8slab.experiments.result_report import page
+from k8slab.experiments.result_report import page, title_names
 from k8slab.experiments.suites import text
 from k8slab.experiments.suites.scaling_plots import SuiteBacktestPlots
-from k8slab.units import joined
 lazy from k8slab.experiments.suites.result import SuiteComparison
 
 
@@ -39,7 +38,8 @@ def render(result: SuiteComparison, methods: str, has_replicas: bool) -> str:
         lead = embed_plot(plots.pareto, 4.2, "The replica-hours and the unserved load of each autoscaler")
     else:
         lead = embed_plot(plots.profile, 4.2, "The performance profile of each policy")
-    title = f"{joined(result.policies)} on the suite {suite['name']}"
+    noun = "autoscalers" if suite["command"] == "backtest" else "policies"
+    title = f"{title_names(result.policies, noun)} on the suite {suite['name']}"
     return page(result, title, lead, facts, sections, result.notices, methods=methods)
 
 

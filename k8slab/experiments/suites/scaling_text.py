@@ -30,13 +30,8 @@ def sentences(result: SuiteBacktest) -> list[str]:
             f"{_label(result, result.subject)} scores {text.with_interval(own.iqm, own)}, against {joined(rivals)}"
         ),
         "Lower is better, and perfect foresight scores 1.",
-        f"By geometric mean, which includes the hardest loads, it scores {text.number(own.geomean)} against "
-        f"{joined([text.number(row.geomean) for row in shown.values()])}. {text.worst_sentence(result)}"
-        if len(result.inputs) > 1
-        else "",
-        f"On average, it uses {own.replica_hours_ratio:.2f} times the bound's replica-hours and leaves "
-        f"{own.unserved_percent:.2f} % of the load unserved.",
-        f"It wins {own.wins}, ties {own.ties} and loses {own.losses} against the best other autoscaler on each input.",
+        text.wins_sentence(own, "the best other autoscaler on each input", "this score"),
+        text.worst_sentence(result) if len(result.inputs) > 1 else "",
     ]
 
 

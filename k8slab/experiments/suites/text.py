@@ -114,21 +114,23 @@ def sentences(result: SuiteComparison) -> list[str]:
     rows = list(result.summary().itertuples())
     subject = next(row for row in rows if row.policy == result.subject)
     others = [row for row in rows if row is not subject]
-    rival = "the best other policy on each input" if len(others) > 1 else others[0].policy
     heading = result.heading(result.metric)
-    interquartile = (
-        f"Its interquartile mean of {heading} is {with_interval(subject.iqm, subject)}, against "
-        f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
-        f"{'higher' if result.higher_is_better else 'lower'} is better."
-    )
     # If the winner is unclear, a caution names both leaders and gives their ratios.
     is_clear = result._normalized_leader == result.ranked()[0]
     return [
-        f"{subject.policy} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}.",
+        wins_sentence(subject, "the best other policy on each input" if len(others) > 1 else others[0].policy, heading),
         _ratio_sentence(heading, subject, others) if is_clear and differ_in_scale(result._means) else "",
-        interquartile,
+        f"The interquartile mean of {heading} is {with_interval(subject.iqm, subject)} with {subject.policy}, against "
+        f"{with_interval(others[0].iqm, others[0])} with {others[0].policy}; "
+        f"{'higher' if result.higher_is_better else 'lower'} is better.",
         "" if result._cautions or len(result.inputs) == 1 else worst_sentence(result),
     ]
+
+
+def wins_sentence(row: Any, rival: str, heading: str) -> str:
+    """Count the inputs on which the policy of a row of `summary` wins, ties and loses in the metric `heading`."""
+    outcomes = f"wins on {counted(row.wins, 'input')}, ties on {row.ties:,} and loses on {row.losses:,}"
+    return f"In {heading}, {row.policy} {outcomes}, against {rival}."
 
 
 def conclusion(result: SuiteComparison, texts: list[str]) -> Finding:
@@ -156,8 +158,8 @@ def realism_sentence(result: SuiteComparison) -> str:
 def _ratio_sentence(heading: str, own: Any, others: Sequence[Any]) -> str:
     other = min(others, key=lambda row: row.geomean_ratio)
     return (
-        f"Its geometric mean ratio to the best {heading} is {ratio_text(own.geomean_ratio)}, against "
-        f"{ratio_text(other.geomean_ratio)} for {other.policy}."
+        f"The geometric mean ratio to the best {heading} is {ratio_text(own.geomean_ratio)} with {own.policy}, against "
+        f"{ratio_text(other.geomean_ratio)} with {other.policy}."
     )
 
 
@@ -171,10 +173,12 @@ def unclear_winner(result: SuiteComparison, by_iqm: str, by_ratio: str) -> str:
 
 
 def worst_sentence(result: SuiteComparison) -> str:
+    """Name the input on which the subject is furthest behind; empty if it is never behind."""
     worst = worst_row(result, result.subject)
-    behind = "Its worst input" if worst.lead < 0 else "It is never behind. Its closest input"
-    means = f"{number(worst.mean)} against {number(worst.best_other_mean)} for {worst.best_other}"
-    return f'{behind} is "{worst.input}", with {means}.'
+    if not worst.lead < 0:
+        return ""
+    means = f"{number(worst.mean)}, against {number(worst.best_other_mean)} with {worst.best_other}"
+    return f'The worst input of {result.subject} is "{worst.input}": {means}.'
 
 
 def worst_call(result: SuiteComparison, policy: str) -> str:

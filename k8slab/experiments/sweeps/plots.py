@@ -17,7 +17,7 @@ from k8slab.analysis.plotting.overlays import shares_axes
 from k8slab.analysis.plotting.plot_names import wrap_name
 from k8slab.analysis.trials.backlog import backlog_note, falls_behind, with_marks
 from k8slab.analysis.trials.figure_layout import spread_values
-from k8slab.analysis.trials.labels import Label, describe_combination, label_text
+from k8slab.analysis.trials.labels import Label, label_text, parameter_heading, readable_combination
 from k8slab.analysis.trials.pairing import DOUBT_MARK
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
@@ -252,7 +252,7 @@ class _Section:
         self.runs = intervals["seeds"].to_numpy()[numbers]
         self.heading = style.sentence(sweep.heading(metric))
         self.number = NumberFormat(intervals)
-        self._fixed = describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1})
+        self._fixed = readable_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1})
         # The recoveries without an elapsed time, which a loaded result may lack.
         self._unfinished = int(sweep.trials.omissions(metric).left_out[numbers].sum())
         self._is_behind = falls_behind(sweep.trials, metric)[numbers]
@@ -311,8 +311,9 @@ def _draw_lines(section: _Section, ax: Axes | None) -> Axes:
         ax.set_xlim(-0.5, len(positions) - 0.5)
     style.thousands(ax.yaxis)
     note = section.note(ax, ", with 95 % confidence intervals" if np.isfinite(section.low).any() else "")
-    title = f"{section.heading} by {section.x}"
-    return style.finish(ax, title, section.x, section.heading, note=note, grid="both" if numeric else "y")
+    x_label = parameter_heading(section.x)
+    title = f"{section.heading} by {x_label}"
+    return style.finish(ax, title, x_label, section.heading, note=note, grid="both" if numeric else "y")
 
 
 def _looks(sweep: Sweep, combinations: Sequence[int]) -> list[tuple[str, int]]:
@@ -346,7 +347,7 @@ def _draw_cdf(sweep: Sweep, metric: str, combinations: Sequence[int], ax: Axes |
         ax.step(*points, where="post", linewidth=1.4, label=labels[number], color=color, linestyle=style.dashes(shape))
     ax.set_ylim(-2, 102)
     style.thousands(ax.xaxis)
-    style.legend(ax, legend_title)
+    style.legend(ax, parameter_heading(legend_title))
     heading = style.sentence(sweep.heading(metric))
     unfinished = style.caveat(ax, unfinished_note(int(omissions.left_out[combinations].sum())))
     note = f"Over {counted(len(sweep.seeds), 'seed')}.{unfinished}"
@@ -384,7 +385,7 @@ def _draw_tradeoff(sweep: Sweep, x: str, y: str, ax: Axes | None) -> Axes:
         ax.vlines(xs["mean"], ys["low"], ys["high"], color=color, linewidth=1.2, label=style.NO_LEGEND)
         label = name if has_point[names == name].any() else f"{name} (no value)"
         ax.scatter(xs["mean"], ys["mean"], color=color, marker=style.MARKERS[shape % len(style.MARKERS)], label=label)
-    style.legend(ax, legend_title)
+    style.legend(ax, parameter_heading(legend_title))
     title = style.sentence(" against ".join(sweep.heading(name).partition(" (")[0] for name in (y, x)))
     note = seeds_note(np.append(across["seeds"][has_point], up["seeds"][has_point]))
     note += ", with 95 % confidence intervals." if len(sweep.seeds) > 1 else "."
@@ -405,7 +406,7 @@ def _legend_texts(sweep: Sweep, parameters: Sequence[str]) -> tuple[str, pd.Seri
     rows = [dict(zip(sweep.grid, labels, strict=True)) for labels in product(*sweep.grid.values())]
     if len(parameters) == 1:
         return parameters[0], pd.Series([label_text(row[parameters[0]]) for row in rows])
-    return "", pd.Series([describe_combination({name: row[name] for name in parameters}) or sweep.name for row in rows])
+    return "", pd.Series([readable_combination({name: row[name] for name in parameters}) or sweep.name for row in rows])
 
 
 def _joined_setting(sweep: Sweep) -> tuple[str, Ints]:
@@ -476,8 +477,10 @@ def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
             ax.text(column, row, text, ha="center", va="center", fontsize=style.text_size(ax, 9), color=color)
     _label_categories(ax.xaxis, section.x_labels)
     _label_categories(ax.yaxis, section.row_labels)
-    title = f"{section.heading} by {section.x} and {section.rows}"
-    return style.finish(ax, title, section.x, section.rows or "", note=section.note(ax), grid="none")
+    x_label = parameter_heading(section.x)
+    y_label = parameter_heading(section.rows or "")
+    title = f"{section.heading} by {x_label} and {y_label}"
+    return style.finish(ax, title, x_label, y_label, note=section.note(ax), grid="none")
 
 
 def _label_categories(axis: Axis, labels: Sequence[Label]) -> None:

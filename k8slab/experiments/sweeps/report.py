@@ -10,17 +10,15 @@ from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.reports.page import embed_plot, folded, section
 from k8slab.analysis.trials.guardrails import with_guardrails
-from k8slab.analysis.trials.labels import Label, label_text
+from k8slab.analysis.trials.labels import Label, label_text, parameter_heading
 from k8slab.analysis.trials.question import question_of
 from k8slab.domain.metrics.run_metrics import DETECTOR_TRADEOFF
-from k8slab.experiments.result_report import differences_sections, means_section, page
+from k8slab.experiments.result_report import MAX_NAMES_IN_TITLE, differences_sections, means_section, page
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.units import counted, joined
 lazy from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_FAILURES: Final = 20
-
-_MAX_NUMBERS_IN_TITLE: Final = 4
 
 
 def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
@@ -61,11 +59,12 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
 
 
 def _with_values(parameter: str, labels: Sequence[Label]) -> str:
-    """Return a parameter with its values, or with the range of many numbers."""
-    numbers = [label for label in labels if isinstance(label, int | float)]
-    if len(numbers) == len(labels) > _MAX_NUMBERS_IN_TITLE:
-        return f"{parameter} ({label_text(min(numbers))} to {label_text(max(numbers))})"
-    return f"{parameter} ({', '.join(map(label_text, labels))})"
+    """Return a parameter for a title, with its values if they are few."""
+    heading = parameter_heading(parameter)
+    if len(labels) > MAX_NAMES_IN_TITLE:
+        return heading
+    values = ", ".join(map(label_text, labels))
+    return f"{heading.removesuffix(')')}: {values})" if heading.endswith(")") else f"{heading} ({values})"
 
 
 def _tradeoff(sweep: Sweep, x: str, y: str) -> dict[str, str] | None:

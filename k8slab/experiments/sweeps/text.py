@@ -13,7 +13,6 @@ from k8slab.analysis.methods.paragraphs import (
     statistics_sentences,
 )
 from k8slab.analysis.reports.cautions import with_cautions
-from k8slab.analysis.trials.curves import has_scale, trend_method
 from k8slab.analysis.trials.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.question import question_of
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD
@@ -75,7 +74,6 @@ def methods(sweep: Sweep) -> str:
     count = counted(combinations, "combination" if len(parameters) > 1 else "value")
     design = f"{count} of {joined(parameters)}" if parameters else "one setting"
     is_grid = len(sweep._grid_effects.grid) > 1
-    has_curve = bool(sweep.trials.metrics) and any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
     failed = len(sweep.built_failures)
     text = paragraph(
         f"We used {software(sweep.versions)} to run {design}, with {seeds_text(sweep.seeds)} each.",
@@ -86,7 +84,6 @@ def methods(sweep: Sweep) -> str:
         outage_sentence(sweep.trials, question_of(sweep).metrics),
         statistics_sentences(len(sweep.seeds), compared="combinations" if combinations > 1 else ""),
         EFFECTS_METHOD if is_grid and not question_of(sweep) else "",
-        trend_method(sweep._contrast()) if has_curve else "",
         checksum_sentence({"code and inputs": sweep.fingerprint, "seeds": sweep.seeds}),
         data_sentences(sweep.sources),
     )

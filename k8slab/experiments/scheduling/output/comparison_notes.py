@@ -8,32 +8,30 @@ from k8slab.analysis.reports.latex import TextTable
 from k8slab.analysis.trials.table import means_table
 from k8slab.experiments.scheduling.output.metric_text import label_of, number
 from k8slab.policies.feasibility import gpu_model_matters, tracks_devices
-from k8slab.units import joined, shortened
+from k8slab.units import counted, joined, shortened
 lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _MAX_NAMED: Final = 3
 
 
 def placed_note(comparison: Comparison) -> str:
-    """Say how many pods the policies place, because the other metrics leave out the unschedulable ones."""
+    """Say how many pods the policies leave unplaced, because the other metrics leave out these pods."""
     placed = comparison.summary("placed").set_index("policy")["mean"].drop(list(comparison.impossible), errors="ignore")
-    pods = len(comparison.workload)
     if not placed.any():
         return ""
-    if placed.min() == pods:
+    unplaced = len(comparison.workload) - placed
+    affected = unplaced[unplaced > 0]
+    if affected.empty:
         return "Every policy places all pods."
-    if placed.min() == placed.max():
-        return f"Every policy places {number('placed', placed.min())} of {pods:,} pods; the others are unschedulable."
-    best = comparison.ranked()[0]
-    if placed[best] == pods:
-        nodes = number("nodes_used", comparison.summary("nodes_used").set_index("policy").loc[best, "mean"])
-        fewer = shortened(placed.index[placed < pods], _MAX_NAMED)
-        fewest = f"{placed.idxmin()} places {number('placed', placed.min())} of {pods:,}"
-        return f"{best} places all pods, on {nodes} of the nodes. Some are unschedulable with {fewer}; {fewest}."
-    most, *others = dict.fromkeys([placed.idxmax(), best, placed.idxmin()])
-    counts = [f"{most} places {number('placed', placed[most])} of {pods:,}"]
-    counts += [f"{name} places {number('placed', placed[name])}" for name in others]
-    return f"Some pods are unschedulable: {joined(counts)}."
+    if len(affected) == len(unplaced):
+        subject = "Every policy leaves"
+    else:
+        subject = f"{shortened(affected.index, _MAX_NAMED)} {'leaves' if len(affected) == 1 else 'leave'}"
+    # A large mean needs no decimal, but a pod that is unplaced in only some seeds must stay visible.
+    fewest, most = (number("placed", round(mean) if mean >= 10 else mean) for mean in affected.agg(["min", "max"]))
+    if fewest == most:
+        return f"{subject} {most} of {counted(len(comparison.workload), 'pod')} unplaced."
+    return f"{subject} pods unplaced, from {fewest} to {most}."
 
 
 def bound_note(comparison: Comparison) -> str:

@@ -13,7 +13,7 @@ from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.reports.page import Section, folded, inputs_section, section
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
-from k8slab.experiments.result_report import differences_sections, page
+from k8slab.experiments.result_report import differences_sections, page, title_names
 from k8slab.experiments.scheduling.output.comparison_notes import (
     bound_note,
     gpu_model_note,
@@ -27,7 +27,7 @@ from k8slab.experiments.scheduling.output.report_code import example_code
 from k8slab.experiments.scheduling.output.report_figures import figure_sections, lead_figure
 from k8slab.policies.batch import batch_of
 from k8slab.policies.given_assignment import GivenAssignment
-from k8slab.units import counted, joined
+from k8slab.units import counted
 lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _UNSCHEDULABLE_GROUPS: Final = 5
@@ -65,7 +65,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
 
 def _title(comparison: Comparison) -> str:
-    subject = joined([policy.name for policy in comparison.policies])
+    subject = title_names([policy.name for policy in comparison.policies], "policies")
     return f"{subject} on {counted(len(comparison.cluster), 'node')} and {counted(len(comparison.workload), 'pod')}"
 
 

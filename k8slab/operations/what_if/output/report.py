@@ -18,6 +18,7 @@ from k8slab.analysis.reports.page import (
     template,
 )
 from k8slab.operations.what_if.output import text
+from k8slab.units import shortened
 lazy from k8slab.operations.what_if.answers import Answer
 lazy from k8slab.operations.what_if.output.lead import lead_figure
 lazy from k8slab.operations.what_if.output.plots import plot_height, plot_zones
@@ -88,7 +89,10 @@ def verdict_box(answer: Answer, findings: Sequence[text.FindingGroup]) -> Verdic
 
 
 def _first_line(lines: Sequence[str]) -> str:
-    return lines[0] if len(lines) == 1 else f"{lines[0]}, and {len(lines) - 1:,} more"
+    """Return the first line of a finding, and the objects with which its other lines begin."""
+    first, *others = lines
+    objects = dict.fromkeys(line.partition(": ")[0] for line in others)
+    return f"{first}; also {shortened(objects, _MAX_REMEDIES)}" if others else first
 
 
 def _accept_advice(answer: Answer) -> str:
