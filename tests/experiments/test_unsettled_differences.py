@@ -5,7 +5,6 @@ import pytest
 
 import k8slab
 from k8slab.analysis.trials.statistics import paired_differences
-from k8slab.analysis.trials.unsettled import unsettled_text
 
 
 def differences(*gaps):

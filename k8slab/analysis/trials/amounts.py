@@ -86,8 +86,8 @@ class ComparedValues:
         self._is_clock_time = largest_s >= 60 and gap_size * self._unit_ns / SECOND_NS >= 10 * resolution_s
 
     def level(self, mean: float) -> str:
-        """Return a mean with its unit."""
-        return self._with_unit(self._number(mean), self._record.symbol)
+        """Return a mean with its unit. Zero needs none, unless it is a share or a duration."""
+        return self._with_unit(self._number(mean), self._record.symbol if mean or self._record.is_share else "")
 
     def difference(self, gap: Interval) -> str:
         """Return a difference with its sign and unit, and its confidence interval unless both ends look the same."""

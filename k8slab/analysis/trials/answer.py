@@ -88,8 +88,12 @@ def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequen
     """
     first, *further = contrasts
     findings = [(first, finding_of(first, ranking))]
-    # An outcome that the user did not ask for gets only one short sentence.
-    findings += [(one, finding_of(one, is_brief=one.metric not in study.question.metrics)) for one in further]
+    for contrast in further:
+        # An outcome that the user did not ask for gets one short sentence. A third one needs a difference to be told.
+        is_brief = contrast.metric not in study.question.metrics
+        finding = finding_of(contrast, is_brief=is_brief)
+        if not (is_brief and finding.is_tie and len(findings) > 1):
+            findings.append((contrast, finding))
     return _with_workload_nodes(study, findings)
 
 
@@ -136,7 +140,7 @@ def _basis_sentence(main: Contrast, metrics: Sequence[str], scope: str, *, has_v
     inputs = f", {scope}" if scope else ""
     if trials.exact_in(*metrics).all():
         return f"{opening} exact values{inputs}: the seed has no effect."
-    values = f"means over {counted(seeds, trials.seed_noun)}" if seeds > 1 else "the values of one seed"
+    values = f"means over {counted(seeds, trials.seed_noun)}" if seeds > 1 else "values from one seed"
     return f"{opening} {values}{inputs}."
 
 

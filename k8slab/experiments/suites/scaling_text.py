@@ -30,6 +30,7 @@ def sentences(result: SuiteBacktest) -> list[str]:
             f"{_label(result, result.subject)} scores {text.with_interval(own.iqm, own)}, against {joined(rivals)}"
         ),
         "Lower is better, and perfect foresight scores 1.",
+        f"On average, {own.policy} leaves {own.unserved_percent:.2f} % of the load unserved.",
         text.wins_sentence(own, "the best other autoscaler on each input", "this score"),
         text.worst_sentence(result) if len(result.inputs) > 1 else "",
     ]

@@ -36,11 +36,19 @@ def grid_findings(sweep: Sweep, metrics: Sequence[str]) -> Findings:
             findings.append(_finding(sweep, metric, effect, is_brief=False))
         else:
             idle.append(effect)
+    of_conditions = [effect for effect in sweep._parameter_effects(metric) if effect.is_clear and not findings]
+    if of_conditions:
+        # No algorithm matters, so the reader needs to know what does. A condition is no winner, and gives up nothing.
+        contrast, finding = _finding(sweep, metric, of_conditions[0], is_brief=False)
+        findings.append((contrast, finding._replace(favored=[])))
     if idle:
         findings.append(_no_effect(sweep, metric, idle, is_brief=bool(findings)))
+    idle_parameters = [effect.parameter for effect in idle]
     for name in further_metrics:
         if clear := [effect for effect in _compared_effects(sweep, name) if effect.is_clear]:
-            findings.append(_finding(sweep, name, clear[0], is_brief=True))
+            # A parameter that has no finding yet comes first.
+            effect = next((one for one in clear if one.parameter in idle_parameters), clear[0])
+            findings.append(_finding(sweep, name, effect, is_brief=True))
     return findings
 
 
