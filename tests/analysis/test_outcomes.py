@@ -12,10 +12,12 @@ from k8slab import simulation as sim
 from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, UNITS
 from k8slab.analysis.outcomes import choose_outcomes
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.domain.metrics.study_metrics import definition_of
 from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.experiments.runtime.counterfactual import Counterfactual
 from k8slab.raft import RaftLab
+from tests.support.answers import finding, findings, numbers
 from tests.support.outcome_cases import placed
 from tests.support.simulation.incidents import DOWN, incident, nodes, web
 
@@ -88,15 +90,15 @@ def backtest_of(**waits):
 def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
     result = backtest_of(a=[10, 90, 20, 80, 30, 70, 40], b=[90, 10, 80, 20, 70, 30, 190])
     assert result.differences(metric="pending_p95")["verdict"].tolist() == ["not distinguishable"]
-    assert "wait time does not differ clearly with b" in result.text
+    assert (finding(result).metric, finding(result).clarity) == ("pending_p95", Clarity.UNCLEAR)
 
 
 @pytest.mark.long
 def test_significance_is_that_of_the_differences_from_the_baseline():
     short, long = np.arange(7.0), 100 + 2 * np.arange(7.0)
-    text = backtest_of(a=short, b=long, c=[-1, *short[1:]]).text
-    assert re.search(r"higher with b: 1m 46s against 3s \(95 % CI [^)]*\)\. It is not clearly different with c", text)
-    assert "chance" not in text
+    found = finding(backtest_of(a=short, b=long, c=[-1, *short[1:]]))
+    assert (found.variant, found.means, found.clarity) == ("b", [106, 3], Clarity.SIGNIFICANT)
+    assert (found.others, found.is_best) == (["a", "c"], False)
 
 
 @pytest.mark.long
@@ -114,14 +116,14 @@ def test_sweep_of_a_dict_of_built_in_metrics_leads_with_an_outcome():
         return {"attempts": (10 * size, "count"), "pending_p95": (60.0 * size, "s"), "pending_mean": (size, "s")}
 
     assert k8slab.sweep(measure, {"size": [1, 2]}, seeds=1, **QUIET).leading_metrics == ["pending_p95"]
-    assert "No outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
+    assert "no outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
 
 
 @pytest.mark.long
 def test_small_change_of_a_custom_metric_is_not_rounded_to_zero():
     run = incident([])
     result = Counterfactual(run, run, [({"errors": (0.01, "percent")}, {"errors": (0.02, "percent")})])
-    assert "0.02 against 0.01 %" in lead(result)
+    assert finding(result).means == [0.02, 0.01]
 
 
 @pytest.mark.long
@@ -162,20 +164,22 @@ def test_pods_that_queue_at_the_end_are_not_called_never_scheduled():
 
 
 @pytest.mark.long
-def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
+def test_tie_in_allocation_gives_the_pods_that_the_policies_leave_unplaced():
     cluster = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 10, "memory": "64Gi"})
     shapes = {"pod": ["small", "large"], "count": [40, 8], "cpu": [1, 4], "memory": "1Gi", "priority": [0, 9]}
     result = k8slab.compare(cluster, k8slab.Workload.from_frame(shapes), ["kube-default", "first-fit"], 8, **QUIET)
     placed = result.frame.groupby("policy")["placed"].mean()
-    counts = re.search(r"first-fit places ([\d.]+) of 48 and kube-default places ([\d.]+)\.", result.text)
-    assert list(map(float, counts.groups())) == pytest.approx(placed[["first-fit", "kube-default"]].tolist(), abs=0.06)
+    assert numbers(result.text.splitlines()[0])[-2:] == pytest.approx(sorted(48 - placed), abs=0.5)
 
 
 @pytest.mark.long
 def test_counterfactual_reports_a_harm_that_only_one_side_can_have():
     result = incident([]).counterfactual(faults=[sim.ListedFailures(events=[{**DOWN, "duration": 30}])], **QUIET)
     lost = result.other.metrics["lost_replica_seconds"][0]
-    assert re.search(rf"replica-seconds lost to failures is {lost:.0f}.*, against 0\.", result.text)
+    assert {one.metric: one.means for one in findings(result)}["lost_replica_seconds"] == [
+        pytest.approx(lost, abs=0.5),
+        0,
+    ]
 
 
 @pytest.mark.long
@@ -191,7 +195,8 @@ def test_counterfactual_gives_the_overload_that_a_store_outage_causes():
     service = web(replicas=4, startup=0, load=pd.Series([2.0, 5.0, 5.0], index=[0, 300, 600]))
     run = incident([], service, autoscalers=[sim.HorizontalAutoscaler("web", 4, 12, target=50)], store=sim.Store())
     result = run.counterfactual(store=sim.Store(losses=[{"at": 280, "duration": 360, "members": 2}]), **QUIET)
-    assert f": {result.other.metrics['overload_percent'][0]:.3g} against" in result.text
+    overload, _ = {one.metric: one.means for one in findings(result)}["overload_percent"]
+    assert overload == pytest.approx(result.other.metrics["overload_percent"][0], abs=0.05)
     assert "wait" not in result.text
 
 

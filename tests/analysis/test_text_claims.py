@@ -9,7 +9,9 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.simulation.runtime.ineffective import shared_settings
+from tests.support.answers import finding, note_with, numbers
 from tests.support.simulation.jobs import job, nodes, trace
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -19,7 +21,6 @@ BASE = np.array([100.0, 110, 90, 105, 95])
 # The interval of the first contains 0, although its mean is the lowest.
 NOISY = BASE + np.array([-90, 40, -70, 45, -25])
 HIGHER = BASE + np.array([9, 11, 10, 12, 8])
-ONE_HEDGE = "over 5 seeds (any difference may be chance):"
 
 
 def swept(waits, grid=None, seeds=5, **question):
@@ -30,11 +31,11 @@ def swept(waits, grid=None, seeds=5, **question):
 
 
 def test_clear_difference_leads_and_noise_is_not_clearly_different():
-    first, finding, _ = swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}, **ASKED).text.splitlines()
-    assert first.endswith(ONE_HEDGE)
-    assert finding.startswith("wait is 10 % higher with worse: 110 against 100 (95 % CI 8.2 to 12 higher). It is not")
-    assert "not clearly different with noisy" in finding
-    assert "chance" not in finding
+    found = finding(swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}, **ASKED))
+    assert (found.variant, found.clarity, found.values) == ("worse", Clarity.UNTESTED, [110, 100, 10, 8, 12])
+    assert "chance" in found.sentences[0]
+    assert found.others == ["base", "noisy"]
+    assert "not clearly different" in found.sentences[1]
 
 
 def test_with_few_seeds_the_metric_whose_interval_excludes_zero_leads():
@@ -50,40 +51,37 @@ def test_with_few_seeds_the_metric_whose_interval_excludes_zero_leads():
 
 
 def test_noise_alone_is_no_finding():
-    text = swept({"base": BASE, "noisy": NOISY}, **ASKED).text
-    assert "wait does not differ clearly with noisy" in text
-    assert "lower" not in text
+    result = swept({"base": BASE, "noisy": NOISY}, **ASKED)
+    assert finding(result).clarity is Clarity.UNCLEAR
+    assert "lower" not in result.text
 
 
-def test_variant_that_differs_in_every_condition_leads_before_one_lucky_condition():
+def test_win_in_one_condition_names_that_condition_and_is_hedged():
     waits = {"base": [BASE] * 3, "lucky": [NOISY, BASE / 2, NOISY], "worse": [HIGHER] * 3}
-    finding = swept(waits, {"load": [0, 1, 2]}, **ASKED).text.splitlines()[1]
-    assert finding.startswith("wait is 10 % higher with worse in every condition")
-    assert "50 % lower with lucky in 1 of 3 conditions" in finding
+    found = finding(swept(waits, {"load": [0, 1, 2]}, **ASKED))
+    assert (found.variant, found.condition, found.clarity) == ("lucky", "load=1", Clarity.UNTESTED)
+    assert "chance" in found.sentences[0]
 
 
-def test_hedge_stays_with_its_claim_beside_a_significant_difference():
+def test_significant_difference_leaves_an_untested_one_to_the_table():
     base = np.arange(96.5, 104)
     # Three ties leave too few seeds for a test.
     waits = {"base": base, "half": base / 2, "worse": base + np.array([16] * 5 + [0] * 3)}
-    first, finding, *_ = swept(waits, seeds=8, **ASKED).text.splitlines()
-    assert "chance" not in first
-    assert finding.endswith("(95 % CI 49 to 51 lower). It is 10 % higher with worse (which may be chance).")
+    result = swept(waits, seeds=8, **ASKED)
+    assert (finding(result).variant, finding(result).clarity) == ("half", Clarity.SIGNIFICANT)
+    assert not re.search("chance|worse", result.text)
 
 
 def test_sweep_without_a_question_does_not_lead_with_a_noisy_extreme():
-    text = swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}).text
-    assert "worse: 110 against 100 (95 % CI 8.2 to 12 higher). It is not clearly different with noisy" in text
-    assert "any difference may be chance" in text
-    assert "does not differ clearly" in swept({"base": BASE, "noisy": NOISY}).text
+    found = finding(swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}))
+    assert (found.variant, found.clarity) == ("worse", Clarity.UNTESTED)
+    assert finding(swept({"base": BASE, "noisy": NOISY})).clarity is Clarity.UNCLEAR
 
 
-def test_curve_has_a_trend_only_if_the_interval_of_its_ends_excludes_zero():
+def test_numeric_parameter_has_an_effect_only_if_an_interval_excludes_zero():
     question = ASKED | {"baseline": {"variant": 1}}
-    first, finding, _ = swept({1: BASE, 2: BASE + 5, 3: HIGHER}, **question).text.splitlines()
-    assert first.endswith(ONE_HEDGE)
-    assert finding == "As variant goes from 1 to 3, wait rises from 100 to 110 (+10 %)."
-    assert "does not differ clearly" in swept({1: BASE, 2: (BASE + NOISY) / 2, 3: NOISY}, **question).text
+    assert finding(swept({1: BASE, 2: BASE + 5, 3: HIGHER}, **question)).clarity is Clarity.UNTESTED
+    assert finding(swept({1: BASE, 2: (BASE + NOISY) / 2, 3: NOISY}, **question)).clarity is Clarity.UNCLEAR
 
 
 @pytest.mark.parametrize("case", range(8))
@@ -95,7 +93,7 @@ def test_random_text_gives_no_direction_to_a_variant_whose_intervals_contain_zer
     clear = set(result.differences().query("low > 0 or high < 0")["variant"])
     claimed = re.findall(r"(?:lower|higher) with (alpha|bravo|delta)", result.text)
     assert set(claimed) <= clear
-    assert (ONE_HEDGE in result.text) == bool(clear)
+    assert ("chance" in result.text) == bool(clear)
 
 
 def test_downtime_is_a_guardrail_in_the_text_and_the_table():
@@ -218,11 +216,11 @@ def test_text_of_a_run_gives_the_work_of_its_schedulers():
 
 def test_texts_of_experiments_give_conflicts_and_a_short_wait():
     study = k8slab.sweep(timed, {"count": [1, 3]}, seeds=2, **QUIET)
-    assert "The schedulers had 0 to 3 binding conflicts, and were busy 2 to 3 % of the time." in study.text
+    assert numbers(note_with(study, "schedulers", "count=3")) == [3, 2]
     removed = timed(1).counterfactual(schedulers=None, seeds=2, **QUIET)
-    assert re.search(r"wait time is .*: 0s against \d+ms", removed.text)
-    assert "were busy 0 to 3 % of the time" in removed.text
-    assert re.search("The mean wait is 0s with .*, against 20ms", removed.focus("cpu_requested_mean").text)
+    assert finding(removed).means[0] == 0 < finding(removed).means[1] < 1
+    assert numbers(note_with(removed, "schedulers")) == [0, 3]
+    assert numbers(note_with(removed.focus("cpu_requested_mean"), "mean wait"))[-2:] == [0, 0.02]
 
 
 def test_text_names_each_loss_that_is_not_clearly_different():

@@ -1,4 +1,4 @@
-"""The sentences that answer a stated question: curves, named variants, and what remains possible."""
+"""The sentences that answer a stated question: which difference they quote, and what they claim."""
 
 import re
 
@@ -8,14 +8,16 @@ import pytest
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.analysis.trials.statistics import paired_differences
+from tests.support.answers import finding, has_name, note_with, numbers
 from tests.support.paths import SHARED
 
 QUIET = {"workers": 1, "progress": False}
 
 
 def answer(means, loads=None, seeds=8, noise=0.0, **question):
-    """Return the lines about a metric with these means by value. With `loads`, each value has one mean per load."""
+    """Return a sweep of a metric with these means by value. With `loads`, each value has one mean per load."""
 
     def trial(x, seed, load=None):
         mean = means[x] if load is None else means[x][loads.index(load)]
@@ -23,68 +25,38 @@ def answer(means, loads=None, seeds=8, noise=0.0, **question):
         return {"wait": mean + (seed - (seeds - 1) / 2) / 100 + noise * rng.normal()}
 
     grid = {"x": list(means)} | ({"load": loads} if loads else {})
-    return k8slab.sweep(trial, grid, seeds, metric="wait", **question, **QUIET).text.splitlines()
+    return k8slab.sweep(trial, grid, seeds, metric="wait", **question, **QUIET)
 
 
 @pytest.mark.long
-def test_curve_has_both_ends_and_the_baseline():
-    assert answer({40: 1, 60: 2, 80: 3, 90: 5}, baseline=80) == [
-        "On average over 8 seeds:",
-        "As x goes from 40 to 90, wait rises from 1 to 5 (5-fold). The baseline, 80, gives 3.",
-    ]
+@pytest.mark.parametrize(("better", "winner", "runner_up"), [("lower", "x=30s", "x=1m"), ("higher", "x=2m", "x=10s")])
+def test_best_value_of_a_numeric_parameter_can_lie_anywhere(better, winner, runner_up):
+    found = finding(answer({"10s": 8, "2m": 9, "30s": 2, "1m": 4}, better=better))
+    assert (found.variant, found.is_best, found.others) == (winner, True, [runner_up])
 
 
 @pytest.mark.long
-def test_curve_names_its_turning_point_in_the_order_of_the_values():
-    assert answer({"10s": 8, "2m": 9, "30s": 2, "1m": 4})[1] == (
-        "As x goes from 10s to 2m, wait falls from 8 to 2 (-75 %) at x=30s, and then rises to 9."
-    )
+def test_grid_gives_the_average_if_only_that_is_significant():
+    def trial(design, load, seed):
+        # Each condition has three seeds of the other sign, but in every seed the average over the conditions falls.
+        return 100 + seed + (design == "mine") * (3 if (seed + 2 * load) % 10 < 3 else -3)
+
+    result = k8slab.sweep(trial, {"design": ["stock", "mine"], "load": range(5)}, **QUIET)
+    assert not result.differences({"design": "stock"})["distinguishable"].any()
+    row = result.effects().set_index("parameter").loc["design"]
+    assert row["distinguishable"]
+    assert finding(result).values[2:] == pytest.approx(row[["effect", "low", "high"]].tolist(), abs=0.06)
 
 
 @pytest.mark.long
-def test_curve_of_one_seed_is_hedged():
-    assert answer({1: 8, 2: 2, 3: 9}, seeds=1)[:2] == [
-        "With one seed (any difference may be chance):",
-        "As x goes from 1 to 3, wait falls from 8 to 2 (-75 %) at x=2, and then rises to 9.",
-    ]
-
-
-@pytest.mark.long
-def test_curve_with_conditions_gives_the_baseline_if_that_has_most_of_the_change():
-    near, between = ({1: [10, 10], 2: [middle, middle], 3: [30, 31]} for middle in (29, 20))
-    assert answer(near, [1, 2], baseline={"x": 2})[1].endswith("The baseline, 2, gives 29 there.")
-    assert "baseline" not in answer(between, [1, 2], baseline={"x": 2})[1]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("seeds", "is_claimed"), [(8, False), (10, True)])
-def test_trend_in_one_of_two_conditions_needs_half_the_p_value(seeds, is_claimed):
-    def trial(x, load, seed):
-        # The baseline varies so much that the table has no difference. At load 1, the ends differ in every seed:
-        # p = 2 / 2**seeds is 0.008 or 0.002, against a limit of 0.01 / 2.
-        return 100 + seed + x * (load == 1) + (x == 2) * 20 * (-1) ** seed
-
-    result = k8slab.sweep(trial, {"x": [1, 2, 3], "load": [1, 2]}, seeds, metric="value", baseline={"x": 2}, **QUIET)
-    assert ("rises" in result.text) == is_claimed
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("gap", "is_described"), [(0, True), (5, False)])
-def test_stated_baseline_gets_the_trend_of_the_condition_only_if_the_variants_are_alike(gap, is_described):
-    means = {"old": [10, 20, 30], "new": [10 + gap, 20 + gap, 30 + gap]}
-    lines = answer(means, [1, 2, 3], baseline={"x": "old"})
-    assert any(line.startswith("As load goes from 1 to 3, it rises") for line in lines) == is_described
-
-
-@pytest.mark.long
-def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
+def test_finding_quotes_a_condition_in_which_the_table_has_a_difference():
     def trial(x, load, seed):
         # At load 2, 7 of 10 seeds differ: p = 0.016 alone, but not significant among the four weak comparisons.
         return seed + x * (10 + seed if load == 1 else seed < 7)
 
     result = k8slab.sweep(trial, {"x": [0, 1, 2, 3, 4], "load": [1, 2]}, 10, metric="value", **QUIET)
     assert result.differences().query("load == 2")["verdict"].eq("too few seeds").all()
-    assert "rises significantly in 1 of 2 conditions; at load=1" in result.text
+    assert (finding(result).variant, finding(result).condition) == ("x=4", "load=1")
 
 
 @pytest.mark.long
@@ -99,91 +71,42 @@ def test_table_gives_a_rare_guardrail_in_its_note(seeds_with_loss, has_column):
 
 
 @pytest.mark.long
-def test_zigzag_is_no_trend():
-    assert "goes from" not in answer({1: 5, 2: 9, 3: 2, 4: 7})[1]
-
-
-@pytest.mark.long
-def test_conditions_with_opposite_curves_are_both_given():
-    assert answer({1: [10, 9], 2: [20, 6], 3: [30, 3]}, [1, 2])[1] == (
-        "As x goes from 1 to 3, wait rises in 1 of 2 conditions; at load=1, from 10 to 30 (3-fold). "
-        "At load=2, it falls from 9 to 3 (-67 %)."
-    )
+def test_conditions_with_opposite_differences_are_both_given():
+    found = finding(answer({1: [10, 9], 2: [20, 6], 3: [30, 3]}, [1, 2]))
+    assert (found.variant, found.condition, found.means) == ("x=3", "load=1", [30, 10])
+    assert (has_name(found.sentences[1], "load=2"), numbers(found.sentences[1])) == (True, [3, 9])
 
 
 @pytest.mark.long
 def test_baseline_that_beats_all_others_is_called_the_best():
-    assert answer({"stock": 10, "mine": 11, "other": 15}, better="lower")[1] == (
-        "wait is lowest with stock, at 10, and 10 % higher with mine. It is 50 % higher with other."
-    )
+    found = finding(answer({"stock": 10, "mine": 11, "other": 15}, better="lower"))
+    assert (found.sentences[0].split()[0], found.is_best, found.values) == ("stock", True, [10])
+    assert (found.variant, numbers(found.sentences[1])) == ("mine", [11, 1])
 
 
 @pytest.mark.long
-def test_many_variants_are_counted_with_the_runner_up():
+def test_of_many_variants_only_the_winner_and_the_runner_up_are_named():
     means = {"stock": 10, "best": 5, "good": 8, "bad": 12, "worst": 30, "same": 10}
-    assert answer(means, seeds=9, better="lower")[1] == (
-        "wait is 50 % lower with best: 5 against 10. Of the 4 other variants, it is lower only with good (-20 %)."
-    )
+    found = finding(answer(means, seeds=9, better="lower"))
+    assert (found.variant, found.values, found.others) == ("best", [5, 10, -5], ["good"])
 
 
 @pytest.mark.long
 def test_few_seeds_give_an_estimate_and_no_verdict():
-    first, *lines = answer({"stock": 10, "mine": 5}, seeds=3)
-    assert first.endswith("over 3 seeds (any difference may be chance):")
-    assert lines == [
-        "wait is 50 % lower with mine: 5 against 10.",
-        "Note: A significant difference needs at least 6 seeds.",
-    ]
+    result = answer({"stock": 10, "mine": 5}, seeds=3)
+    assert (finding(result).clarity, finding(result).means) == (Clarity.UNTESTED, [5, 10])
+    assert numbers(note_with(result, "seeds")) == [6]
 
 
 @pytest.mark.long
-def test_small_significant_difference_does_not_hide_a_larger_uncertain_one():
+def test_difference_in_one_condition_points_to_the_table_for_the_others():
     def trial(policy, load, seed):
         return 100 + seed + (policy == "mine") * (0.1 if load == "low" else [90, -50][seed % 2])
 
     grid = {"policy": ["stock", "mine"], "load": ["low", "high"]}
-    text = k8slab.sweep(trial, grid, 8, metric="value", **QUIET).text
-    assert re.search(r"With mine at load=high, a change of -\d+ to \+\d+ remains possible", text)
-
-
-@pytest.mark.long
-def test_average_over_conditions_is_tested_if_the_seeds_are_too_few_for_each():
-    text = answer({"stock": [10, 20], "mine": [9, 18]}, [1, 2], seeds=6)[1]
-    assert text == "Averaged over load, wait is 10 % lower with mine: 13.5 against 15."
-
-
-@pytest.mark.long
-def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
-    def measure(policy, seed):
-        return {"bill": 10 + {"old": 0, "new": 5, "rare": 4 * (seed < 3)}[policy]}
-
-    grid = {"policy": ["old", "new", "rare"]}
-    result = k8slab.sweep(measure, grid, seeds=10, metric="bill", workers=1, progress=False)
-    high = result.differences().set_index("policy").loc["rare", "high"]
-    assert f"It is not clearly different with rare (possibly up to +{10 * high:.0f} %)." in result.text
-
-
-@pytest.mark.long
-def test_second_variant_has_its_range_and_the_exception_is_named():
-    def measure(policy, load, seed):
-        extra = {"old": 0, "slow": 4, "slower": 8}[policy]
-        return {"bill": 10 * load + (extra if load < 4 else extra * (-1) ** seed / 4) + seed % 2 / 1000}
-
-    grid = {"policy": ["old", "slow", "slower"], "load": [1, 2, 4]}
-    question = {"metric": "bill", "baseline": {"policy": "old"}}
-    text = k8slab.sweep(measure, grid, seeds=10, workers=1, progress=False, **question).text
-    assert "with slower except at load=4; at " in text
-    assert "It is 20 to 40 % higher with slow except at load=4." in text
-
-
-@pytest.mark.long
-def test_curve_that_ends_at_the_baseline_gives_the_change_of_the_table():
-    def measure(window, seed):
-        return {"bill": window}
-
-    grid = {"window": [10, 20, 40]}
-    result = k8slab.sweep(measure, grid, seeds=8, metric="bill", baseline={"window": 40}, workers=1, progress=False)
-    assert "As window goes from 40 to 10, bill falls from 40 to 10 (-75 %)." in result.text
+    result = k8slab.sweep(trial, grid, 8, metric="value", **QUIET)
+    assert (finding(result).condition, finding(result).values[2]) == ("load=low", 0.1)
+    assert "other conditions" in result.text
 
 
 @pytest.mark.long
@@ -193,7 +116,7 @@ def test_significant_result_comes_before_an_unclear_one():
 
     grid = {"policy": ["old", "noisy", "bad", "worse"]}
     result = k8slab.sweep(measure, grid, seeds=10, metric="cost", better="lower", workers=1, progress=False)
-    assert "It is 20 % higher with bad and not clearly different with noisy" in result.text
+    assert (finding(result).variant, finding(result).others) == ("worse", ["old", "noisy"])
 
 
 @pytest.mark.long
@@ -203,7 +126,7 @@ def test_note_names_a_difference_that_comes_from_one_seed(outlier, has_note):
         return seed + x * (outlier if seed == 0 else 1 + seed / 100)
 
     text = k8slab.sweep(trial, {"x": [0, 1]}, 8, metric="value", workers=1, progress=False).text
-    assert text.endswith("Note: The difference in value with x=1 comes mostly from one seed.") is has_note
+    assert ("one seed" in text) is has_note
 
 
 @pytest.mark.long
@@ -211,7 +134,7 @@ def test_negative_bound_keeps_its_sign():
     gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
     gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low
     result = k8slab.sweep(lambda x, seed: 100 + 30 * seed + x * gaps[seed], {"x": [0, 1]}, metric="value", **QUIET)
-    assert "a change of -0.2 to +34 remains possible" in result.text
+    assert finding(result).values[-2:] == [-0.2, 34]
     assert "(-0 to +34)" in result.table()["difference"][1]
 
 
@@ -236,8 +159,8 @@ def test_mean_of_maxima_is_called_a_mean():
     def trial(members, seed):
         return raft.RaftLab(members, seed).run(raft.Crash("1s", raft.LEADER), until="2s")
 
-    text = k8slab.sweep(trial, {"members": [5, 3]}, 3, metric="without_leader_max_ms", **QUIET).text
-    assert text.startswith("Against members=5, on average over 3 seeds:\nThe longest time without a leader ")
+    result = k8slab.sweep(trial, {"members": [5, 3]}, 3, metric="without_leader_max_ms", **QUIET)
+    assert "means over 3 seeds" in result.text
 
 
 @pytest.mark.long
@@ -251,8 +174,8 @@ def test_faster_eviction_has_no_remark_about_the_pods_of_a_dead_node():
         return k8slab.Simulation(cluster, web, faults=[outage], start_ready=True, seed=seed).run("15m", progress=False)
 
     grid = {"timeout_s": [30, 60, 300], "startup_s": [10, 30]}
-    _, finding = k8slab.sweep(trial, grid, 8, metric="recovery_mean", baseline=300, **QUIET).text.splitlines()
-    assert finding.startswith("As timeout_s goes from 300 to 30, the mean time to recover falls in every condition")
+    result = k8slab.sweep(trial, grid, 8, metric="recovery_mean", baseline=300, **QUIET)
+    assert (finding(result).variant, len(result.text.splitlines())) == ("timeout=30 s", 1)
 
 
 GRIDS = {
@@ -266,14 +189,14 @@ GRIDS = {
 @pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("sweeps", [30, pytest.param(400, marks=pytest.mark.release)])
 @pytest.mark.parametrize("grid", GRIDS.values(), ids=GRIDS)
-def test_noise_rarely_has_a_trend_or_a_difference(grid, sweeps):
+def test_noise_rarely_has_a_difference(grid, sweeps):
     def trial(x, seed, load=0):
         return np.random.default_rng([seed, grid["x"].index(x), load]).normal(10)
 
     claims = 0
     for first in range(0, 10 * sweeps, 10):
         text = k8slab.sweep(trial, grid, range(first, first + 10), metric="value", **QUIET).text
-        claims += bool(re.search("rises|falls|higher|lower|highest|lowest", text))
+        claims += bool(re.search("higher|lower|highest|lowest", text))
     print(claims, "of", sweeps)
     # The promised 7 %, and for few sweeps their standard error.
     assert claims <= 0.07 * sweeps + (sweeps < 100) * (0.07 * 0.93 * sweeps) ** 0.5
@@ -287,10 +210,10 @@ def test_finding_of_a_random_study_has_at_most_two_sentences(seed):
     values = [[1, 2], [1, 2, 4, 8], ["stock", "mine", "other"], [f"design-{i}" for i in range(7)]][seed % 4]
     loads = [None, [1, 2], [1, 2, 3]][seed % 3]
     means = {x: rng.choice([10, 10.1, 25, 3456.789], len(loads) if loads else None) for x in values}
-    _, finding, *_ = answer(means, loads, seeds=rng.choice([2, 11]), noise=rng.choice([0, 1]), better="lower")
-    sentences = finding.split(". ")
-    assert len(sentences) <= 2
-    assert not re.search(r"nan|n/a|3,45\d", finding)
+    found = finding(answer(means, loads, seeds=rng.choice([2, 11]), noise=rng.choice([0, 1]), better="lower"))
+    text = " ".join(found.sentences)
+    assert len(text.split(". ")) <= 2
+    assert not re.search("nan|n/a", text)
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.outcomes import choose_outcomes
 from k8slab.experiments.scheduling.placement_metrics import workload_fits
+from tests.support.answers import finding, has_name, numbers
 
 QUIET = {"workers": 1, "progress": False}
 
@@ -55,7 +56,7 @@ def test_gain_of_three_percent_leads_the_text_and_the_plot():
         return k8slab.schedule(cluster_of(150), pods, "first-fit", order=order, seed=seed)
 
     result = k8slab.sweep(place, {"order": ["shuffled", "decreasing"]}, seeds=8, **QUIET)
-    assert re.search(r"nodes used is .* lower with decreasing: 90\.9 against 94\.1 \(95 % CI", result.text)
+    assert (finding(result).metric, finding(result).means) == ("nodes_used", [90.9, 94.1])
     assert result.plot(ax=Figure().subplots()).get_ylabel() == "Nodes used"
 
 
@@ -82,16 +83,16 @@ def test_grid_compares_with_the_first_value_within_conditions():
         return {"outage": outage[protocol][delay] + seed}
 
     result = k8slab.sweep(trial, {"protocol": list(outage), "delay": range(3)}, **QUIET)
-    assert "outage is 2.9- to 5.6-fold higher with slow in every condition" in result.text
-    assert "It is 18 % lower with mine at delay=2, but 13 % higher at delay=0." in result.text
+    found = finding(result)
+    assert (found.variant, found.baseline, found.condition, found.values[2]) == ("slow", "stock", "delay=1", 1150)
     assert re.search(r"mine 2 outage .100 \S+ lower", re.sub(r"(<[^>]*>|\s)+", " ", result._report_html()))
     assert set(result.differences()["baseline"]) == {"protocol=stock, delay=0"}
 
 
 @pytest.mark.long
-def test_range_of_one_parameter_is_followed_by_the_baseline():
+def test_first_value_of_one_parameter_is_the_baseline():
     result = k8slab.sweep(lambda x, seed: x + seed, {"x": [5, 1, 9]}, **QUIET)
-    assert "from 1 to 9, value rises from 5.5 to 13.5 (+145 %). The baseline, 5, gives 9.5." in result.text
+    assert (finding(result).baseline, finding(result).means) == ("x=5", [5.5, 9.5])
 
 
 @pytest.mark.long
@@ -99,18 +100,19 @@ def test_change_that_failed_its_test_is_not_called_significant():
     def trial(policy, load, seed):
         return 12 * (policy and not load) + np.random.default_rng([seed, policy, load]).normal(0, 2)
 
-    text = k8slab.sweep(trial, {"policy": [0, 1], "load": [0, 1]}, **QUIET).text
-    assert "significantly higher with policy=1 in 1 of 2 conditions; at load=0" in text
-    assert "difference is significant" not in text
+    found = finding(k8slab.sweep(trial, {"policy": [0, 1], "load": [0, 1]}, **QUIET))
+    assert (found.variant, found.condition, len(found.sentences)) == ("policy=1", "load=0", 1)
 
 
 @pytest.mark.long
-def test_each_significant_parameter_is_named():
+def test_each_compared_parameter_has_a_finding():
     def trial(a, b, c, seed):
         return {"first": a, "second": a, "third": 9 * a + 2 * b + c}
 
-    text = k8slab.sweep(trial, dict.fromkeys("abc", (0, 1)), seeds=1, **QUIET).text
-    assert set(re.findall(r"Against (\w)=0", text)) == {"a", "b", "c"}
+    text = k8slab.sweep(trial, dict.fromkeys("abc", (0, 1)), seeds=1, **QUIET).text.splitlines()
+    assert has_name(text[0], "a=1")
+    assert [has_name(text[1], name) for name in "abc"] == [False, True, True]
+    assert has_name(text[3], "b=1")
 
 
 @pytest.mark.long
@@ -139,11 +141,12 @@ def test_one_light_load_does_not_hide_the_allocation():
 @pytest.mark.long
 @pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("packers", [["first-fit"], ["first-fit", "most-allocated"]])
-def test_best_policies_that_place_all_pods_are_given_with_their_nodes(packers):
+def test_policy_that_places_all_pods_wins_and_the_other_is_named_with_its_unplaced_pods(packers):
     pods = pods_of([1] * 8 + [16] * 3)
     result = k8slab.compare(cluster_of(8), pods, ["least-allocated", *packers], 1, order="given", **QUIET)
     assert result.frame["placed"].tolist()[:2] == [8, 11]
-    assert re.search("places all pods, on 4 of the nodes", result.text)
+    assert finding(result).variant == "first-fit"
+    assert numbers(result.text.splitlines()[0].rpartition("least-allocated")[2]) == [3, 11]
 
 
 @pytest.mark.long
@@ -152,7 +155,7 @@ def test_replay_leads_with_the_completion_time_unless_it_hardly_moved():
     restarting = k8slab.QueuePolicy(lambda job: job.estimate_s, "skip", preemption="restart", name="restarting")
 
     def lead(*queues):
-        return k8slab.replay(jobs, cluster, queues, load_factor=1.5, workers=1, progress=False).text.splitlines()[1]
+        return finding(k8slab.replay(jobs, cluster, queues, load_factor=1.5, **QUIET))
 
-    assert lead("fcfs", "srtf").startswith("The mean JCT is ")
-    assert lead("sjf", restarting).startswith("The useful work is ")
+    assert lead("fcfs", "srtf").metric == "jct_mean"
+    assert "useful work" in lead("sjf", restarting).sentences[0]

@@ -25,7 +25,7 @@ def test_deterministic_policies_have_exact_differences(seeds):
     row = result.differences(metric="placed").iloc[0]
     assert row["difference"] == best - worst != 0
     assert row["verdict"] == ("higher" if best > worst else "lower")
-    assert "(exact, as the seed has no effect)" in result.text
+    assert "exact values" in result.text
     html = render(result)
     assert "(exact)" in html
     assert "sign-flip" not in html

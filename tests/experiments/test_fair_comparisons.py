@@ -7,6 +7,7 @@ import pytest
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
+from tests.support.answers import finding
 from tests.support.bad_designs import QUIET, nodes
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -122,13 +123,13 @@ def test_honest_improvement_has_no_catch(name):
 @pytest.mark.parametrize(
     ("values", "expected"),
     [
-        ([1004, 1016], "1,016 against 1,004"),
-        ([[1004, 1004, 1005], [1016, 1016, 1017]], "1,016 against 1,004"),
-        ([81.43, 3456.7], "3,460 against 81.4"),
+        ([1004, 1016], [1016, 1004]),
+        ([[1004, 1004, 1005], [1016, 1016, 1017]], [1016, 1004]),
+        ([81.43, 3456.7], [3457, 81]),
     ],
 )
 def test_counts_are_not_rounded_to_tens(values, expected):
-    assert expected in swept({"mine": values}, "mine").text
+    assert finding(swept({"mine": values}, "mine")).means == expected
 
 
 @pytest.mark.parametrize(("gap_ms", "is_limit"), [(5, True), (100, False)])

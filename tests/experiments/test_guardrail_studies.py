@@ -8,7 +8,9 @@ import pytest
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
+from k8slab.analysis.trials.contrast import Clarity
 from tests.support import bad_designs as bad
+from tests.support.answers import finding, note_with, numbers
 from tests.support.bad_designs import QUIET, nodes
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -132,8 +134,11 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
     ],
 )
 def test_honest_improvement_has_no_catch(function, values, metric):
-    _, finding, *others = study(function, values, metric, seeds=7).text.splitlines()
-    assert re.search(f"lower with (x=)?{values[1]}:", finding), finding
+    result = study(function, values, metric, seeds=7)
+    _, *others = result.text.splitlines()
+    found = finding(result)
+    assert found.clarity <= Clarity.UNTESTED
+    assert found.means[0] < found.means[1]
     # Pods hang at random, so some run ends during a hang.
     assert [line for line in others if not (function is hanging and "still recovering" in line)] == []
 
@@ -167,15 +172,15 @@ def test_policies_that_refuse_pods_do_not_hide_a_win_between_the_others():
     policies = {"kube-default": "kube-default", "best-fit": "best-fit"}
     policies |= {f"refusing {number}": bad.REFUSING for number in range(4)}
     result = k8slab.compare(k8slab.Cluster.synthetic(30), k8slab.Workload.synthetic(120), policies, 6, **QUIET)
-    assert "43 % lower with best-fit: 17" in result.text
+    assert (finding(result).variant, finding(result).means) == ("best-fit", [17, 30])
     assert "chance" not in result.text
 
 
 @pytest.mark.long
 def test_raft_outage_that_the_end_cuts_short_is_noted():
-    text = study(election_timeout, [150, 1400], "without_leader_max_ms", seeds=6).text
-    assert "higher with x=1400: at least 1s against" in text
-    assert text.endswith("6 outages with x=1400 were unfinished at the end, and count with their elapsed time.")
+    result = study(election_timeout, [150, 1400], "without_leader_max_ms", seeds=6)
+    assert (finding(result).means[0], "at least" in finding(result).sentences[0]) == (1, True)
+    assert numbers(note_with(result, "unfinished", "x=1400")) == [6]
 
 
 @pytest.mark.mostly_long

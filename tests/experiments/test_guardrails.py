@@ -16,6 +16,7 @@ from k8slab.errors import InputWarning
 from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.simulation import Deployment, Load
 from tests.support import bad_designs as bad
+from tests.support.answers import finding
 from tests.support.bad_designs import QUIET, nodes, pods
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -130,8 +131,7 @@ def test_both_ends_are_favored_without_a_direction():
 def test_name_gives_no_direction_to_a_metric_of_the_user(name):
     result = k8slab.sweep(lambda x, seed: {name: x, "other": x}, {"x": [1, 2]}, 1, **QUIET)
     assert (result.trials.record(name).direction, result.trials.record(name).is_users) == (None, True)
-    with pytest.warns(k8slab.errors.InputWarning, match=f"applied to other and {name}"):
-        focused = result.focus(["other", name], better="higher")
+    focused = result.focus(["other", name], better="higher")
     assert [focused.trials.record(one).direction for one in (name, "other")] == ["higher", "higher"]
     assert result.trials.record(name).direction is None
 
@@ -271,7 +271,7 @@ def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
         nodes(8), mixed_pods([8, 1], [2, 6]), ["kube-default", "best-fit", bad.REFUSING], 1, **QUIET
     )
     focused = result.focus(baseline="kube-default")
-    assert "62 % lower with best-fit: 3 against 8" in focused.text
+    assert (finding(focused).variant, finding(focused).means) == ("best-fit", [3, 8])
     assert focused.table().to_dict() == result.table().to_dict()
 
 

@@ -8,9 +8,11 @@ from matplotlib.figure import Figure
 
 import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.errors import InputWarning
 from k8slab.experiments.node_autoscaling.backtest_result import Backtest
 from k8slab.experiments.runtime.counterfactual import Counterfactual
+from tests.support.answers import finding, findings, note_with, numbers
 
 HOUR_NS = 3600 * 10**9
 
@@ -37,15 +39,14 @@ def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
     with pytest.warns(InputWarning, match=f"recovery_s is {kind} in 3 runs") as caught:
         text = result.text
     assert len(caught) == 1
-    assert text.splitlines()[1:] == [
-        "recovery_s is 104 with safe, and is not ranked with risky.",
-        f"Note: 3 of 10 runs with risky have no {lack} and are left out.",
-    ]
+    assert (finding(result).clarity, finding(result).values) == (Clarity.NOT_RANKED, [104])
+    assert numbers(note_with(result, "risky", f"no {lack} ")) == [3, 10]
+    assert "recovery (s)" in text
     assert result.summary()["seeds"].tolist() == [10, 7]
     assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
     assert "7 of 10 runs" in result.to_latex()
-    assert f"Warning: 3 of 10 runs with setting=risky have no {lack} for recovery s" in result.to_latex()
+    assert f"Warning: 3 of 10 runs with setting=risky have no {lack} for recovery (s)" in result.to_latex()
 
 
 @pytest.mark.long
@@ -62,7 +63,8 @@ def test_plots_count_the_runs_behind_a_mean():
 def test_setting_does_not_win_by_raising_errors():
     with pytest.warns(RuntimeWarning, match="3 of 20 runs failed"):
         result = sweep_of(recovering("no number"), seeds=10)
-    assert "is not ranked with risky.\nNote: 3 of 20 runs failed." in result.text
+    assert finding(result).clarity is Clarity.NOT_RANKED
+    assert numbers(note_with(result, "failed"))[:2] == [3, 20]
     assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
 
@@ -83,7 +85,7 @@ def recoveries(mean_s, unfinished):
 def test_setting_does_not_win_by_unfinished_recoveries():
     result = sweep_of(lambda setting, seed: recoveries(*((9 + seed, 0) if setting == "safe" else (seed, 1))), seeds=6)
     assert "is not ranked with risky" in result.text
-    assert "6 unfinished recoveries with risky are left out." in result.text
+    assert numbers(note_with(result, "leaves out", "unfinished", "risky")) == [6]
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["not ranked"]
 
 
@@ -95,7 +97,7 @@ def test_undefined_metric_and_runs_without_failures_give_no_warning():
 
     result = sweep_of(measure, seeds=7)
     assert result.summary()["seeds"].tolist() == [7, 6, 7, 7, 0, 0]
-    assert "The means also omit 1 run without a lost replica." in result.text
+    assert numbers(note_with(result, "without a lost replica")) == [1]
     assert "in 6 shared seeds" in result.text
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
 
@@ -112,7 +114,8 @@ def test_autoscaler_with_missing_values_is_neither_best_nor_on_the_front(metric)
     result = Backtest.of(rows, ("safe", "risky"), HOUR_NS, HOUR_NS)
     with pytest.warns(InputWarning, match=f"{metric} is NaN in 1 run"):
         assert result.pareto() == ["safe"]
-    assert f"is {9 if metric == 'cost' else '1m 30s'} with safe, and is not ranked with risky." in result.text
+    (found,) = (one for one in findings(result) if one.metric == metric)
+    assert (found.clarity, found.values) == (Clarity.NOT_RANKED, [9 if metric == "cost" else 90])
     assert "1 of 3 runs with risky has no value for" in result.text
     assert result.table(metric).iloc[1, 1] == f"{1 if metric == 'cost' else 10}; 2 of 3 runs"
 

@@ -1,16 +1,17 @@
 """The user states the metric and the baseline."""
 
 import json
-import re
 
 import pytest
 from typer.testing import CliRunner
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.scheduling.output.report_code import example_code
+from tests.support.answers import finding, has_name, note_with, numbers
 
 QUIET = {"workers": 1, "progress": False}
 GRID = {"design": ["a", "b", "c"]}
@@ -28,11 +29,9 @@ def swept():
 
 @pytest.mark.long
 def test_first_sentence_has_the_change_and_both_means(swept):
-    assert swept.focus("speed", better="higher").text.splitlines() == [
-        "Against design=a, on average over 10 seeds:",
-        "speed is 69 % higher with design=c: 24.5 against 14.5. It is 21 % lower with design=b.",
-    ]
-    assert "noise does not differ clearly with" in swept.focus("noise").text
+    found = finding(swept.focus("speed", better="higher"))
+    assert (found.variant, found.baseline, found.values) == ("design=c", "design=a", [24.5, 14.5, 10])
+    assert finding(swept.focus("noise")).clarity is Clarity.UNCLEAR
 
 
 @pytest.mark.long
@@ -90,9 +89,9 @@ def test_interrupted_study_keeps_its_question():
 
     with pytest.raises(Interrupted) as caught:
         k8slab.sweep(stopping, GRID, metric="speed", baseline="c", **QUIET)
-    text = caught.value.partial.text
-    assert text.startswith("Against design=c")
-    assert "speed is 10 with design=a, and has no value with design=c" in text
+    found = finding(caught.value.partial)
+    assert (found.metric, found.baseline, found.clarity) == ("speed", "design=c", Clarity.NOT_RANKED)
+    assert 10 in found.values
 
 
 @pytest.mark.long
@@ -126,7 +125,7 @@ def test_backtest_takes_a_question():
     variants = {"HPA": sim.HorizontalAutoscaler("web", 1, 20), "fixed": []}
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, start_ready=True)
     result = k8slab.backtest(simulation, variants, until="9m", metric="overload_percent", baseline="fixed", **QUIET)
-    assert "against 50 %" in result.text
+    assert finding(result).means[1] == 50
     assert result.focus("cpu_requested_percent").pareto() == ["HPA", "fixed"]
 
 
@@ -159,8 +158,8 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
     arguments = f"{command} --metric {metric} --baseline {baseline} --seeds 1 --workers 1 --no-report -o out".split()
     assert "verdict" in CliRunner().invoke(app, arguments).stdout
     answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
-    hedge = "exact, as the seed has no effect" if command == "replay" else "any difference may be chance"
-    assert re.match(rf"Against {baseline}, (for .*, )?with one seed \({hedge}\):\n", answer)
+    assert has_name(answer.partition(". ")[0], baseline)
+    assert ("exact" if command == "replay" else "chance") in answer
     assert k8slab.load("out").leading_metrics == [metric]
 
 
@@ -189,16 +188,16 @@ def test_text_says_why_an_incomplete_mean_is_not_ranked():
         return {"cost": 100 + seed if design == "a" else seed or float("nan")}
 
     result = k8slab.sweep(gaps, {"design": ["a", "b"]}, metric="cost", **QUIET)
-    assert "is not ranked with design=b.\nNote: 1 of 10 runs with design=b has no value" in result.text
+    assert finding(result).clarity is Clarity.NOT_RANKED
+    assert numbers(note_with(result, "design=b", "no value")) == [1, 10]
 
 
 @pytest.mark.long
-def test_one_direction_warns_if_it_reaches_a_later_metric():
+def test_one_direction_reaches_the_metric_that_has_none():
     inputs = k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(3), ["best-fit", "worst-fit"]
     options = {"metrics": {"cost": lambda one: one.metrics["nodes_used"]}, "seeds": 1, "workers": 1, "progress": False}
-    with pytest.warns(k8slab.errors.InputWarning, match="applied to cost,.*better={'cost': 'higher'}") as warned:
-        result = k8slab.compare(*inputs, metric=["placed", "cost"], better="higher", **options)
-    assert len(warned) == 1
+    result = k8slab.compare(*inputs, metric=["placed", "cost"], better="higher", **options)
+    assert result.trials.record("cost").direction == "higher"
     for focused in (result.focus(better={"cost": "lower"}), result.focus(["cost", "placed"], better="lower")):
         assert focused.trials.record("cost").direction == "lower"
 
@@ -208,10 +207,10 @@ def test_variant_with_a_value_is_not_called_unranked_beside_a_baseline_without_o
         def run(design, seed):
             return {"speed": float("nan") if design == missing else {"a": 10, "b": 11, "c": 12}[design]}
 
-        return k8slab.sweep(run, GRID, metric="speed", baseline="c", **QUIET).text
+        return finding(k8slab.sweep(run, GRID, metric="speed", baseline="c", **QUIET))
 
-    assert "speed is 10 with design=a, and has no value with design=c. It is 11 with design=b." in without("c")
-    assert "It is not ranked with design=b." in without("b")
+    assert without("c").values == [10, 11]
+    assert (without("b").variant, without("b").others) == ("design=a", ["design=b"])
 
 
 @pytest.mark.long
@@ -221,5 +220,5 @@ def test_a_load_is_no_favored_variant(parameter, is_choice):
         return k8slab.schedule(k8slab.Cluster.synthetic(10), k8slab.Workload.synthetic(size[parameter], seed=seed))
 
     text = k8slab.sweep(place, {parameter: [50, 100, 200]}, seeds=8, **QUIET).text
-    assert "the share of CPU allocated rises" in text
+    assert "share of CPU allocated is higher" in text
     assert (f"Trade-off: {parameter}=200" in text) == is_choice

@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 
 import k8slab
+from k8slab.analysis.trials.contrast import Clarity
+from tests.support.answers import finding
 
 pytestmark = pytest.mark.long
 
@@ -32,9 +34,9 @@ def study(values, name="cost", **options):
     return k8slab.sweep(run, {"design": designs}, len(values[0]), workers=1, **options)
 
 
-def in_seconds(text):
-    """Replace each duration of a minute or more, such as "2m 58s", with its seconds."""
-    return re.sub(r"(\d+)m\b(?: (\d+)s)?", lambda found: str(60 * int(found[1]) + int(found[2] or 0)), text)
+def shown_values(text):
+    """Return the part of a finding that has its means, its difference and its interval."""
+    return text.partition(": ")[2].partition(")")[0].replace("95 % CI", "").replace(", ", " ")
 
 
 def assert_shows(text, *values):
@@ -56,12 +58,7 @@ def test_every_output_agrees_with_the_differences(kind, seeds):
     assert row.difference == pytest.approx((values[1] - values[0]).mean())
 
     text = result.text
-    assert_shows(re.search(f"{NUMBER} against {NUMBER}", text)[0], *values.mean(axis=1)[::-1])
-    if row.distinguishable:
-        assert_shows(re.search(rf"CI (.*) {row.verdict}\)", text)[1], *sorted(map(abs, numbers[1:])))
-    elif row.verdict == "not distinguishable":
-        ends = numbers[1:] if row.low < 0 < row.high else [max(numbers[1:], key=abs)]
-        assert_shows(re.search("a change of (.*) remains possible", text)[1], *ends)
+    assert_shows(shown_values(text), *values.mean(axis=1)[::-1], *numbers[: 3 if "CI" in text else 1])
     assert ("needs at least 6 seeds" in text) == (row.verdict == "too few seeds") == (seeds == 5)
 
     cells = result.table().iloc[1]
@@ -107,8 +104,8 @@ def test_every_output_uses_the_shared_seeds_of_a_metric_that_some_runs_lack(lack
     assert row.verdict == ("lower" if pairs >= 6 else "too few seeds")
     percent = 100 * row.difference / old
 
-    text = in_seconds(result.text)
-    assert_shows(re.search(f"{NUMBER} % lower with new.*? against {NUMBER}", text)[0], -percent, new, old)
+    text = result.text
+    assert finding(result).means == pytest.approx([new, old], abs=0.5)
     assert (f"in {pairs} shared seeds" in text) == any(lacking)
     assert (f"but only {pairs} of the 12 seeds give the mean time to recover" in text) == (pairs < 6)
     assert_shows(result.table().iloc[1]["difference"], row.difference, row.low, row.high)
@@ -122,12 +119,12 @@ def test_every_output_uses_the_shared_seeds_of_a_metric_that_some_runs_lack(lack
     assert_shows(result.plot.differences().texts[0].get_text().replace("−", "-"), percent)
 
 
-def test_curve_follows_the_paired_seeds_if_its_means_go_the_other_way():
+def test_finding_follows_the_paired_seeds_if_its_means_go_the_other_way():
     slow = 100.0 + 100 * np.arange(12)
     values = {1: slow, 2: slow + 10, 3: np.where(np.arange(12) < 8, slow + 20, np.nan)}
     result = recoveries(values, metric="recovery_mean")
     assert result.means()["recovery_mean"].tolist() == [650, 660, 470]
-    assert "rises from 7m 30s to 7m 50s (+4.4 %) in 8 shared seeds" in result.text
+    assert finding(result).values == [470, 450, 8, 20]
 
 
 @pytest.mark.parametrize(("seeds", "verdict"), [(4, "too few seeds"), (12, "not detectable")])
@@ -141,7 +138,7 @@ def test_effect_allows_for_the_choice_of_the_extremes():
     noise = np.random.default_rng(24).normal(100, 10, (6, 10))
     assert study(noise).effects()["verdict"][0] == "not detectable"
     assert study(noise + np.c_[[0, 0, 0, 8, 0, -8]]).effects()["verdict"][0] == "significant"
-    assert "does not differ clearly" in study(noise).text
+    assert finding(study(noise)).clarity is Clarity.UNCLEAR
     assert "needs at least 8 seeds" in study(noise[:, :6]).text
 
 
@@ -158,7 +155,7 @@ def test_effect_allows_for_the_choice_of_the_extremes():
 def test_small_mean_keeps_two_digits_beside_a_large_one(small, cell):
     result = study([100 + 30 * np.arange(10), small])
     assert result.table().iloc[1, 1] == cell
-    shown = re.search(f"({NUMBER}) against", result.text)[1]
+    shown = shown_values(result.text).split()[0]
     assert float(shown) == pytest.approx(np.mean(small), rel=0.01, abs=1e-12)
     assert (shown == "0") == (cell == "0")
 

@@ -14,6 +14,7 @@ from k8slab._typography import typeset
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result import TrialResult
 from k8slab.files.output import OutputFolder
+from tests.support.answers import finding
 from tests.support.kueue.manifests import jobs, two_teams
 
 CLUSTER = k8slab.Cluster.synthetic(4, seed=1)
@@ -257,7 +258,8 @@ def test_counterfactual_with_none_turns_a_feature_of_jobs_off():
 def test_counterfactual_names_what_differs_and_leads_with_the_changes():
     result = queued("fcfs", 8).counterfactual(queue="sjf")
     assert result.names == ("queue=fcfs", "queue=sjf")
-    assert re.match(r"Against fcfs, .*:\nThe backlog grows with fcfs.*\n.* lower with sjf", result.text)
+    assert (finding(result).variant, finding(result).baseline) == ("sjf", "fcfs")
+    assert re.search("backlog.*fcfs", result.text)
     table, changed = result.table(), len(result.changed_metrics)
     assert table["metric"][0] == "mean JCT"
     assert result.frame.set_index("metric")["difference"].abs().gt(1e-9)[result.main_metrics].tolist() == [

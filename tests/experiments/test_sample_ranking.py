@@ -14,6 +14,7 @@ from k8slab.datasets import load_trace
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.jobs.comparison import QueueComparison
 from k8slab.experiments.jobs.ranking import order_doubt
+from tests.support.answers import finding, has_name, note_with, numbers
 
 DAY = 86_400
 # The samples differ a hundredfold in their waits.
@@ -49,11 +50,8 @@ def test_order_stands_although_the_size_of_the_difference_is_unknown():
     ratio = pytest.approx((100 + 96.53125) / (100 + 183.75))
     assert rank == ("b", "a", "jct_mean", 8, 0, 8, ratio, ratio, "")
     assert result.ranking("b", "wait_mean").loc[0, ["queue", "lower", "higher", "doubt"]].tolist() == ["a", 0, 8, ""]
-    assert result.text.splitlines() == [
-        "For up to 50 jobs, on average over 8 samples:",
-        "The mean JCT is lower with b than with a in 8 of 8 samples, by 31 % on average. With a, it is 4m 44s. "
-        "The trace itself gives the same order.",
-    ]
+    assert numbers(finding(result).sentences[0]) == [8, 8, 197, 284]
+    assert "same order" in note_with(result, "trace itself")
 
 
 @pytest.mark.long
@@ -66,18 +64,17 @@ def test_answer_doubts_only_the_orders_that_are_in_doubt():
         "noisy": "spread",
         "slow": "",
     }
-    assert "The mean JCT is lower with fast than with a in 8 of 8 samples, by 32 % on average." in result.text
-    assert "It is higher with noisy in 3 samples (by 3.3 %) and higher with slow in 8 samples (by 65 %)." in result.text
-    assert "In every sample, same tied with a." in result.text
-    assert "The ranking is in doubt for noisy (the samples vary too much)." in result.text
+    assert has_name(finding(result).sentences[0], "fast")
+    assert [name for name in waits if has_name(note_with(result, "in doubt"), name)] == ["noisy"]
     assert "the load may drift from block to block." in result.text
 
 
 @pytest.mark.long
 def test_answer_says_if_the_average_contradicts_most_samples():
     waits = np.where(WAITS == 1000, 1300, WAITS - 5)
-    text = compared({"a": WAITS, "b": waits}).text
-    assert "The mean JCT is lower with b than with a in 7 of 8 samples, but 12 % higher on average." in text
+    result = compared({"a": WAITS, "b": waits})
+    assert finding(result).values[2] > 0
+    assert numbers(note_with(result, "lower with b")) == [7, 8]
 
 
 @pytest.mark.parametrize(
@@ -191,7 +188,7 @@ def test_equal_differences_get_equal_flags_if_only_the_samples_wait():
         starts.append(now)
     result = replayed(starts, duration, width, 32)
     assert result.differences().set_index("metric")["unreliable"][["wait_mean", "jct_mean"]].tolist() == [True, True]
-    assert "The ranking is in doubt for easy" in result.text
+    assert "in doubt for easy" in result.text
 
 
 @pytest.mark.long

@@ -20,7 +20,7 @@ def test_backtest_keeps_all_usual_caveats():
         for name, (cost, wait, overload, never) in variants.items()
     ]
     result = Backtest.of(rows, tuple(variants), 10**9, 3600 * 10**9)
-    for caveat in "never scheduled", "CPU demand above requests", "node cost is 50 % higher", "needs at least 6 seeds":
+    for caveat in "never scheduled", "CPU demand above requests", "node cost", "needs at least 6 seeds":
         assert caveat in result.text
 
 
@@ -42,7 +42,7 @@ def test_resampled_replay_keeps_its_caveat():
     trace = k8slab.datasets.example_trace(500).with_load(0.4)
     with pytest.warns(InputWarning):
         result = k8slab.replay(trace, queues=["fcfs", "easy", "sjf"], resample=3, block="6h", workers=1)
-    assert "in 3 of 3 samples, by " in result.text
+    assert "in 3 of 3 samples" in result.text
     assert "Unreliable intervals" in result.text
     assert any(caveat.startswith("Unreliable intervals") for caveat in result.caveats())
     assert result.methods().count("Unreliable intervals") == result.to_latex().count("Unreliable intervals") == 1

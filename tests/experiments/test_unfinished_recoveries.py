@@ -6,6 +6,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from tests.support.answers import finding, note_with, numbers
 
 QUIET = {"workers": 1, "progress": False}
 
@@ -36,8 +37,8 @@ def slow_and_cut_off_once(seed):
 def test_slower_setting_keeps_its_rank():
     text, differences = compare(fast, slow_and_cut_off_once)
     assert differences[["difference", "verdict"]].to_numpy().tolist() == [[300 - 100 / 8, "higher"]]
-    assert "second: 391 against" in text
-    assert "1 recovery with second was unfinished at the end" in text
+    assert numbers(text)[0] == 391
+    assert "1 unfinished recovery with second" in text
 
 
 @pytest.mark.long
@@ -50,7 +51,7 @@ def test_slower_baseline_keeps_its_rank():
 def test_setting_that_never_recovers_loses_once_it_has_taken_longer():
     text, differences = compare(fast, lambda seed: ([], [900 + seed]))
     assert differences[["difference", "verdict", "pairs"]].to_numpy().tolist() == [[800, "higher", 8]]
-    assert "second: at least 904 against" in text
+    assert "at least 904" in text
 
 
 @pytest.mark.long
@@ -63,7 +64,7 @@ def test_one_unfinished_recovery_does_not_void_a_lead():
 def test_settings_that_were_both_cut_off_are_compared():
     text, differences = compare(lambda seed: ([100 + seed], [5] if seed == 1 else []), slow_and_cut_off_once)
     assert differences["verdict"].tolist() == ["higher"]
-    assert text.count("unfinished at the end") == 1
+    assert text.count("elapsed time") == 1
 
 
 @pytest.mark.long
@@ -92,7 +93,7 @@ def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verd
 
 
 @pytest.mark.long
-def test_curve_quotes_a_condition_without_false_alarms():
+def test_finding_quotes_a_condition_without_false_alarms():
     def measure(grace, alarms, seed):
         count = alarms * (grace == 10)
         return {
@@ -103,7 +104,7 @@ def test_curve_quotes_a_condition_without_false_alarms():
 
     grid = {"grace": [10, 20, 40], "alarms": [1, 0]}
     result = k8slab.sweep(measure, grid, seeds=8, metric="recovery_mean", baseline={"grace": 40}, **QUIET)
-    assert "falls in every condition; at alarms=0, from 43.5 to 13.5 (-69 %)." in result.text
+    assert (finding(result).condition, finding(result).means) == ("alarms=0", [13.5, 43.5])
 
 
 @pytest.mark.long
@@ -117,7 +118,7 @@ def test_mean_of_mostly_unfinished_recoveries_is_a_lower_limit():
         }
 
     result = k8slab.sweep(measure, {"grace": [10, 20, 40]}, seeds=8, metric="recovery_mean", **QUIET)
-    assert "rises from 13.5 to at least 43.5 " in result.text
+    assert "at least 43.5" in result.text
     assert "We include recoveries that the end of a run cut short" in result.methods()
 
 
@@ -140,7 +141,7 @@ def test_result_without_elapsed_times_keeps_its_veto():
     result = k8slab.sweep(measure, {"setting": [100, 400]}, seeds=8, metric="recovery_mean", **QUIET)
     assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert "is not ranked with setting=400" in result.text
-    assert "1 unfinished recovery with setting=400 is left out" in result.text
+    assert numbers(note_with(result, "leaves out", "unfinished", "setting=400")) == [1]
 
 
 def outage(timeout_s, seed=0):
@@ -166,6 +167,6 @@ def test_late_failure_does_not_void_a_sweep():
     result = k8slab.sweep(outage, {"timeout_s": [30, 300]}, seeds=7, **QUIET)
     assert result.frame["recoveries_unfinished"].sum() == 1
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
-    assert result.text.count("unfinished at the end") == 1
-    assert "higher with timeout_s=300" in result.text
+    assert result.text.count("elapsed time") == 1
+    assert finding(result).variant == "timeout=300 s"
     assert "chance" not in result.text

@@ -6,6 +6,8 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis import Energy
+from k8slab.analysis.trials.contrast import Clarity
+from tests.support.answers import finding
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.InputWarning")
 QUIET = {"workers": 1, "progress": False}
@@ -130,7 +132,7 @@ def test_queue_that_strands_more_jobs_is_not_ranked(metric):
     result = k8slab.replay(jobs([900, 60, 60]), nodes(), queues, metric=metric, **QUIET)
     assert result.differences()["verdict"].tolist() == ["not ranked"]
     assert result.trials.omissions(metric).ranked.tolist() == [True, False]
-    assert "is not ranked with short." in result.text
+    assert (finding(result).variant, finding(result).clarity) == ("short", Clarity.NOT_RANKED)
     assert "1 stranded job with short" in result.text
     assert result.differences(metric="jobs_completed")["verdict"].tolist() == ["lower"]
 
@@ -373,6 +375,6 @@ def test_counterfactual_does_not_rank_other_workflows(tmp_path, undrawn):
         assert result.trials.differences_from(None, "workflow_jct_mean")["verdict"].tolist() == ["not ranked"]
         assert result.frame.set_index("metric").loc["workflow_jct_mean", "verdict"] == "not ranked"
         focused = result.focus("workflow_jct_mean")
-        assert "cannot be ranked" in focused.text
+        assert finding(focused).clarity is Clarity.NOT_RANKED
         for table in focused.table(), result.table("workflow_jct_mean"):
             assert table[["difference", "verdict"]].iloc[-1].tolist() == ["n/a", "not ranked"]

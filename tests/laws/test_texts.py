@@ -23,13 +23,13 @@ PLAIN_OUTCOMES = {r"^(wait|jct|pending|recovery)_(mean|p95|max)$": 10, "requeste
 def check_chance(result):
     """The verdict on chance is that of a table. For a full grid, it is the table of effects."""
     is_grid = result.trials.keys.shape[1] > 1
-    # The opening can hedge the whole text. Further sentences are about other variants, parameters and metrics.
-    verdict = " ".join(result.text.splitlines()[:2]).partition(". ")[0]
+    # Further sentences are about other variants, parameters and metrics.
+    verdict = result.text.splitlines()[0].partition(". ")[0]
     tables = [result.effects(name) if is_grid else result.differences(metric=name) for name in result.leading_metrics]
     passed = [table["distinguishable"].any() for table in tables]
-    if re.search("may be chance|differ clearly|no clear effect", verdict):
+    if re.search("may be chance|not clearly different|no clear effect", verdict):
         assert not any(passed[:1]), result.text
-    elif re.search(r"\b(higher|lower|highest|lowest|rises|falls)\b", verdict):
+    elif re.search(r"\b(higher|lower|highest|lowest)\b", verdict):
         assert any(passed), result.text
 
 

@@ -49,7 +49,7 @@ def packing_uses_fewer_nodes():
     )
 
 
-@planted(r"pods placed.\nAs cpu goes from 1 to 3, it falls", "placed.* by cpu")
+@planted("pods placed is lower with cpu=3", "placed.* by cpu")
 def large_pods_do_not_fit_under_any_policy():
     def trial(policy, cpu, seed):
         return k8slab.schedule(nodes(), pods(10, cpu), policy)
@@ -57,7 +57,7 @@ def large_pods_do_not_fit_under_any_policy():
     return sweep(trial, policy=["first-fit", "best-fit"], cpu=[1, 3])
 
 
-@planted("nodes in use is 67 % lower with best-fit: 2 against 6", "nodes in use")
+@planted("nodes in use is lower with best-fit: 2, against 6", "nodes in use")
 def packing_frees_nodes_in_a_run():
     return run(web(replicas=8), "abcdef").counterfactual(policy="best-fit", **QUIET)
 
@@ -83,14 +83,14 @@ def replica_limit_overloads_one_of_two_services():
     return run([quiet, web(load=surge(9))], autoscalers=[sim.HorizontalAutoscaler("web", 2, 5)])
 
 
-@planted("CPU requested is .* higher with ample", "CPU requested")
+@planted("CPU requested is higher with ample", "CPU requested")
 def low_target_doubles_the_replicas_among_idle_nodes():
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(100), web(startup=0, load=sim.Load(2)))
     variants = {name: sim.HorizontalAutoscaler("web", 1, 20, target=to) for name, to in (("lean", 70), ("ample", 35))}
     return k8slab.backtest(simulation, variants, until=600, seeds=2, **QUIET)
 
 
-@planted("above requests is .* higher with peak=8", "above requests.* by (startup|peak)")
+@planted("above requests is higher with peak=8", "above requests.* by (startup|peak)")
 def slow_start_matters_only_in_a_surge():
     def trial(startup, peak, seed):
         return run(
@@ -128,7 +128,7 @@ def containers_hang_without_a_probe():
     return run(web(replicas=6), faults=[sim.PodHangs(mtbf=900)])
 
 
-@planted("recover is .* higher with toleration=400", "recover.* by toleration")
+@planted("recover is higher with toleration=400", "recover.* by toleration")
 def toleration_matters_more_than_startup():
     def trial(startup, toleration, seed):
         tolerations = [f"node.kubernetes.io/unreachable:NoExecute@{toleration}"]
@@ -162,7 +162,7 @@ def new_version_never_starts():
 # -- Raft
 
 
-@planted("without a leader is .* higher with timeout=600ms", "without a leader.* by timeout")
+@planted("without a leader is higher with timeout=600ms", "without a leader.* by timeout")
 def election_timeout_sets_the_failover_time():
     def trial(members, timeout, seed):
         return raft.RaftLab(members, seed=seed, election_timeout=timeout).run(raft.Crash("2s", raft.LEADER), until="4s")

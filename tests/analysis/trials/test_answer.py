@@ -12,6 +12,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab._typography import typeset_html
 from k8slab.analysis.outcomes import choose_outcomes
+from tests.support.answers import finding, notes, numbers
 
 pytestmark = pytest.mark.long
 
@@ -53,10 +54,6 @@ EXPERIMENTS = {
 RESULTS = EXPERIMENTS | {"run": cache(served), "placement": cache(lambda: k8slab.schedule(NODES, pods(1, 100)))}
 
 
-def notes(result):
-    return [line for line in result.text.splitlines() if line.startswith("Note: ")]
-
-
 def opening(path):
     page = path.read_text(encoding="utf-8")
     return html.unescape(re.search('<p class="answer">(.*?)</p>', page, re.DOTALL)[1])
@@ -71,7 +68,7 @@ def test_result_without_a_question_asks_for_its_leading_metrics(kind):
     result = EXPERIMENTS[kind]()
     asked = result.focus(result._metrics)
     assert set(result.leading_metrics) <= set(asked.leading_metrics)
-    assert result.text.splitlines()[:2] == asked.text.splitlines()[:2]
+    assert finding(result) == finding(asked)
     assert notes(result) == notes(asked)
     assert result._page_tables()[0][0].iloc[:, :3].equals(asked._page_tables()[0][0].iloc[:, :3])
 
@@ -103,7 +100,7 @@ def test_report_of_a_run_against_another_opens_with_their_comparison(tmp_path, u
 
 @pytest.mark.parametrize("question", [{}, {"baseline": "least-allocated"}, {"metric": "nodes_used"}])
 def test_text_of_a_comparison_counts_the_unplaced_pods_under_any_question(question):
-    assert "places 4 of 5 pods" in placed(1, 1, 1, 1, 100, **question).text
+    assert numbers(placed(1, 1, 1, 1, 100, **question).text.splitlines()[0])[-2:] == [1, 5]
     assert "places all pods" in placed(1, 1, **question).text
     text = placed(100, 100, **question).text
     assert text.startswith("No policy placed any of the 2 pods.")
@@ -111,21 +108,21 @@ def test_text_of_a_comparison_counts_the_unplaced_pods_under_any_question(questi
 
 
 def test_text_of_a_replay_has_the_jobs_the_exactness_and_durations_in_their_largest_units():
-    first, finding, *_ = EXPERIMENTS["replay"]().text.splitlines()
-    assert first == "Against fcfs, for 2 jobs, with one seed (exact, as the seed has no effect):"
-    assert finding.endswith("lower with sjf: 3h 3m 20s against 5h 41m 40s.")
+    result = EXPERIMENTS["replay"]()
+    assert (finding(result).variant, finding(result).values) == ("sjf", [11_000, 20_500, -9500])
+    assert all(words in result.text for words in ("2 jobs", "exact", "3h 3m 20s"))
 
 
-@pytest.mark.parametrize(
-    ("runner_up", "relation"), [(5, "ties with"), (5.01, "is not clearly different from"), (8, "")]
-)
+@pytest.mark.parametrize(("runner_up", "relation"), [(5, "ties with"), (5.01, "not clearly different"), (8, "second")])
 def test_text_names_the_variants_that_the_best_does_not_beat(runner_up, relation):
     def trial(design, seed):
         noise = (design == "second") * (runner_up == 5.01) * (-1) ** seed
         return {"stock": 10, "best": 5, "second": runner_up}[design] + seed + noise
 
     result = k8slab.sweep(trial, {"design": ["stock", "best", "second"]}, 10, metric="value", better="lower", **QUIET)
-    assert notes(result) == ([f"Note: The best variant, best, {relation} second."] if relation else [])
+    found = finding(result)
+    assert (found.variant, found.others, found.is_best) == ("best", ["second"], runner_up == 8)
+    assert relation in found.sentences[1]
 
 
 @pytest.mark.parametrize(("other", "leads"), [(0.9991, False), (0.99, True)])
@@ -162,4 +159,4 @@ def test_text_counts_the_unfinished_workflows_of_one_run_and_not_of_all_queues()
 
 
 def test_replay_with_a_warm_up_leads_with_its_workflows():
-    assert workflows(warmup="40s").text.splitlines()[1].startswith("The mean workflow completion time")
+    assert finding(workflows(warmup="40s")).metric == "workflow_jct_mean"

@@ -19,13 +19,14 @@ from k8slab.analysis.trials.price import algorithm_parameters
 from k8slab.domain.metrics.metric import Metric
 from k8slab.domain.metrics.study_metrics import SOURCES
 from k8slab.experiments.seeds import default_seed_count
+from tests.support.answers import finding, findings, numbers
 
 QUIET = {"workers": 1, "progress": False}
 NODES = k8slab.Cluster.from_frame({"node": ["n"], "count": [2], "cpu": 4, "memory": "64Gi"})
 
 
-def lines(trial, grid, seeds=10, **question):
-    return k8slab.sweep(trial, grid, seeds, **question, **QUIET).text.splitlines()
+def swept(trial, grid, seeds=10, **question):
+    return k8slab.sweep(trial, grid, seeds, **question, **QUIET)
 
 
 # -- Algorithms and conditions
@@ -56,36 +57,30 @@ def delayed(delay, protocol, seed, gain=3):
 
 
 @pytest.mark.long
-def test_algorithms_come_first_and_all_trends_share_one_sentence():
-    opening, first, trends = lines(delayed, {"delay": [1, 2, 4], "protocol": ["stock", "mine"]})
-    assert opening.startswith("Against stock,")
-    assert first.startswith("The node cost is 21 % lower with mine in every condition")
-    assert trends.startswith("As delay goes from 1 to 4, the time without a store leader rises (from 1m 44s to 6m 44s")
-    assert trends.count("rises") == 2
-    assert ". " not in trends
+def test_only_the_algorithms_have_a_finding():
+    (found,) = findings(swept(delayed, {"delay": [1, 2, 4], "protocol": ["stock", "mine"]}))
+    assert (found.metric, found.variant, found.condition, found.means) == ("cost", "mine", "delay=1", [11.5, 14.5])
 
 
 @pytest.mark.long
-def test_equal_algorithms_leave_the_trend_as_the_only_claim():
+def test_equal_algorithms_leave_the_finding_to_the_condition():
     def trial(delay, protocol, seed):
         return delayed(delay, protocol, seed, gain=0)
 
-    _, first, trends = lines(trial, {"delay": [1, 4], "protocol": ["stock", "mine"]})
-    assert first.startswith("Changing protocol has no clear effect")
-    assert trends.startswith("As delay goes from 1 to 4, it rises")
-    assert trends.count("rises") == 3
+    of_delay, of_protocol = findings(swept(trial, {"delay": [1, 4], "protocol": ["stock", "mine"]}))
+    assert (of_delay.metric, of_delay.variant, of_delay.values[2]) == ("leaderless", "delay=4", 300)
+    assert (of_protocol.variant, of_protocol.baseline) == ("", "stock")
 
 
 @pytest.mark.long
 def test_condition_without_an_order_is_compared_but_wins_nothing():
     def trial(trace, policy, seed):
         easy = trace == "easy"
-        return {"cost": (10 - 5 * easy - (policy == "mine") + seed, "money"), "jobs_unfinished": (5 * easy, "count")}
+        return {"cost": (10 - 5 * easy + seed, "money"), "jobs_unfinished": (5 * easy, "count")}
 
-    text = lines(trial, {"trace": ["hard", "easy"], "policy": ["stock", "mine"]})
-    assert "lower with mine" in text[1]
-    assert text[2].startswith("Against hard,")
-    assert not re.search("Trade-off|Side effect", " ".join(text))
+    result = swept(trial, {"trace": ["hard", "easy"], "policy": ["stock", "mine"]})
+    assert (finding(result).variant, finding(result).baseline) == ("easy", "hard")
+    assert not re.search("Trade-off|Side effect", result.text)
 
 
 # -- The largest difference, and the end of a run
@@ -132,20 +127,21 @@ def ranked(unfinished):
         cost = costs[design] + np.random.default_rng([seed, costs[design]]).normal(0, 0.1)
         return {"cost": (cost, "money"), "jobs_unfinished": (unfinished.get(design, 0), "count")}
 
-    return lines(trial, {"design": list(costs)}, metric="cost")
+    return swept(trial, {"design": list(costs)}, metric="cost")
 
 
 @pytest.mark.long
 def test_first_sentence_has_the_winner_its_lead_and_the_interval():
-    first, second = ranked({})[1].split(". ")
-    assert re.fullmatch(r"The node cost is \d\d % lower with best: \S+ against \S+ \(95 % CI \S+ to \S+ lower\)", first)
-    assert re.fullmatch(r"It is lower with 2 of the 4 other variants, most with good \(-\d\d %\)\.", second)
+    found = finding(ranked({}))
+    assert (found.variant, found.is_best, found.others) == ("best", True, ["good"])
+    assert found.values == pytest.approx([5, 10, -5, -5, -5], abs=0.15)
 
 
 @pytest.mark.long
 def test_trade_off_concerns_the_winner():
-    assert ranked({"best": 4})[2] == "Trade-off: best leaves 4 more jobs unfinished, compared with stock."
-    assert len(ranked({"stock": 4, "best": 4})) == 2
+    trade_off = ranked({"best": 4}).text.splitlines()[1]
+    assert (trade_off.split()[:2], numbers(trade_off)) == (["Trade-off:", "best"], [4])
+    assert len(ranked({"stock": 4, "best": 4}).text.splitlines()) == 1
 
 
 # -- Warnings
@@ -231,7 +227,7 @@ def test_random_replay_has_enough_seeds_for_a_verdict_unless_its_seed_is_given(i
 
 @pytest.mark.parametrize(
     ("value", "text"),
-    [(2.9, "190 %"), (3, "3-fold"), (421, "421-fold"), (0.1, "90 %"), (0.01, "100-fold"), (0, "100 %")],
+    [(2.9, "+190 %"), (3, "3-fold"), (421, "421-fold"), (0.1, "-90 %"), (0.01, "100-fold"), (0, "-100 %")],
 )
 def test_large_change_is_a_factor(value, text):
     assert change(Metric("wait", "wait", "s"), value - 1, 1) == text
@@ -258,5 +254,4 @@ def test_counterfactual_names_a_setting_once_as_it_was_written(setting):
     run = k8slab.Simulation(NODES, web, autoscalers=scaler(40)).run("5m", progress=False)
     result = run.counterfactual(autoscalers=scaler(80), **QUIET)
     assert len(result.changes) == 1
-    assert result.text.startswith(f"Against {setting}=40,")
-    assert f"with {setting}=80:" in result.text
+    assert (finding(result).baseline, finding(result).variant) == (f"{setting}=40", f"{setting}=80")

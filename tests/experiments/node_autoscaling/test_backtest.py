@@ -7,6 +7,7 @@ import pytest
 import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.analysis.node_autoscaling.overload import overload_percent
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.experiments.node_autoscaling.backtest_result import Backtest
@@ -23,6 +24,7 @@ from k8slab.simulation import (
 )
 from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from tests.support.answers import finding, findings
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
 
 mpl.use("Agg")
@@ -45,23 +47,23 @@ def test_interrupted_backtest_compares_only_common_seeds():
         return {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 1.0), "cost": cost}
 
     begun = Backtest.of([row("a", 0, 10.0), row("a", 1, 2.0), row("b", 0, 9.0)], ("a", "b"), 60 * S, 3600 * S)
-    assert "lower with b: 9 against 10." in begun.answer()
+    assert finding(begun).means == [9, 10]
     alone = Backtest.of([row("a", 0, 10.0)], ("a", "b"), 60 * S, 3600 * S)
     assert alone.differences().empty
-    assert "The node cost is 10 with a, and has no value with b." in alone._repr_html_()
+    assert (findings(alone)[-1].clarity, findings(alone)[-1].values) == (Clarity.NOT_RANKED, [10])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("costs", "waits", "told"),
     [
-        ((2, 3), (60, 60), "The node cost is 50 % higher with b: 3 against 2."),
-        ((2, 3), (60, 5), "The p95 wait time is 92 % lower with b: 5s against 1m."),
-        ((2, 2, 2), (5, 5, 5), "The node cost is the same with b and c: 2."),
-        ((2, 2, 3), (60, 5, 5), "The best variant, b, ties with c."),
-        ((2, 3, 4), (30, 60, 5), "with a, at 2, and 50 % higher with b. It is 100 % higher with c."),
-        ((2, 3), (np.nan, np.nan), "The node cost is 50 % higher with b: 3 against 2."),
-        ((2, 2.05), (np.nan, np.nan), "The node cost is 2.5 % higher with b: 2.05 against 2."),
+        ((2, 3), (60, 60), ("cost", "b", [3, 2], [])),
+        ((2, 3), (60, 5), ("pending_p95", "b", [5, 60], [])),
+        ((2, 2, 2), (5, 5, 5), ("cost", "", [2], [])),
+        ((2, 2, 3), (60, 5, 5), ("pending_p95", "b", [5, 60], ["c"])),
+        ((2, 3, 4), (30, 60, 5), ("pending_p95", "c", [5, 30], ["a"])),
+        ((2, 3), (np.nan, np.nan), ("cost", "b", [3, 2], [])),
+        ((2, 2.05), (np.nan, np.nan), ("cost", "b", [2.05, 2], [])),
     ],
 )
 def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
@@ -70,9 +72,9 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
     ]
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
-    assert found.text.startswith("Against a, for 1h, with one seed")
-    assert told in found.text
-    assert told in found._repr_html_().replace("\u00a0", " ")
+    first = finding(found)
+    assert (first.metric, first.variant, first.means, first.others) == told
+    assert first.sentences[0] in found._repr_html_().replace("\u00a0", " ")
     found.plot.pareto()
 
 
@@ -177,7 +179,7 @@ def test_differences_are_exact_if_the_seed_has_no_effect():
     assert differences[["low", "high", "p_value"]].isna().all(axis=None)
     assert differences.loc["cost", "difference"] == pytest.approx((0.9 - 2 * 0.2) / 10)
     assert differences.loc["cost", "verdict"] == "higher"
-    assert "(exact, as the seed has no effect)" in result.text
+    assert "exact values" in result.text
 
     pairs = steady.run("1m", progress=False).counterfactual(policy="worst-fit", seeds=6, workers=1, progress=False)
     assert pairs.exact
@@ -240,10 +242,9 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
     assert found.frame["cost"].isna().all()
     assert found.frame["node_hours"].tolist() == [1.0] * 4
     assert found.frame["cpu_requested_percent"][:2].tolist() == pytest.approx([100 * 3 / 16, 50], abs=0.5)
-    opening, overload, requested, *_ = found.text.splitlines()
-    assert opening.startswith("Against three, for 30m on a fixed cluster, with 2 seeds")
-    assert overload.endswith("against 25 %.")
-    assert requested.endswith("higher: 49.9 against 18.8 %.")
+    overload, requested = findings(found)
+    assert (overload.baseline, overload.means[1], requested.means) == ("three", 25, [49.9, 18.8])
+    assert "fixed cluster" in found.text
     assert found.pareto("pending_p95") == ["three"]
     assert found.pareto() == found.pareto("overload_percent") == ["three", "eight"]
     assert "cost" not in " ".join(found.table().columns)

@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import re
 import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -25,6 +24,7 @@ from k8slab.experiments.scheduling.orders import arrival_order
 from k8slab.kernels._numba import compile_notice
 from k8slab.policies import Policy, plugins
 from k8slab.policies.preemption import DefaultPreemption
+from tests.support.answers import finding, findings
 
 POLICIES = ("kube-default", "best-fit", "first-fit")
 
@@ -452,7 +452,7 @@ def test_identical_policies_tie(cluster: k8slab.Cluster, workload: k8slab.Worklo
     result = compare(cluster, workload, twins, range(6), progress=False)
     assert set(result.differences()["verdict"]) == {"equal"}
     assert not result.differences()["distinguishable"].any()
-    assert "is the same with twin" in result.text
+    assert "is the same" in finding(result).sentences[0]
 
 
 @pytest.mark.long
@@ -468,9 +468,8 @@ def test_seeds_do_not_affect_a_deterministic_policy_in_given_order(
 def test_answer_names_the_best_and_indistinguishable_policies() -> None:
     frame = {"gpu": {"a": 90.0, "b": 90.2, "c": 80.0}, "noise": 0.5}
     result = _comparison_with_means(frame["gpu"], noise=0.5)
-    assert result.text.startswith("Against c, ")
-    assert "higher with b: 90." in result.text
-    assert "The best variant, b, is not clearly different from a." in result.text
+    found = finding(result)
+    assert (found.variant, found.baseline, found.others, found.is_best) == ("b", "c", ["a"], False)
 
 
 @pytest.mark.long
@@ -481,7 +480,8 @@ def test_interrupted_comparison_uses_only_common_seeds() -> None:
     frame.loc[frame["seed"] == 9, column] = 99.0
     # b did not reach the seed that would have helped it equally.
     partial = replace(whole, frame=frame[(frame["policy"] == "a") | (frame["seed"] < 9)])
-    assert re.search("over 9 seeds.*\n.* 81( %)?", partial.text)
+    assert finding(partial).means == [80, 81]
+    assert "9 seeds" in partial.text
     assert set(partial.summary(column)["seeds"]) == {9}
 
 
@@ -509,7 +509,7 @@ def test_answer_compares_node_counts_if_all_pods_fit() -> None:
     cluster = k8slab.Cluster.synthetic(20)
     result = compare(cluster, k8slab.Workload.synthetic(100), ["least-allocated", "best-fit"], range(6), progress=False)
     assert result.headline == "nodes_used"
-    assert re.match("Against least-allocated, .*\nThe number of nodes used is .* lower with best-fit", result.text)
+    assert (finding(result).metric, finding(result).variant) == ("nodes_used", "best-fit")
     assert "Every policy places all pods." in result.text
     assert result.ranked() == ["best-fit", "least-allocated"]
 
@@ -520,10 +520,10 @@ def test_further_metrics_have_their_own_winners_beside_the_node_count() -> None:
     metrics = ["nodes_used", "placed", "imbalance_percent"]
     policies = ["first-fit", "best-fit", "worst-fit"]
     result = compare(cluster, workload, policies, 1, order="given", metric=metrics, workers=1, progress=False)
-    nodes, placed, imbalance = result.text.splitlines()[1:4]
-    assert "worst-fit" not in nodes  # It leaves out both large pods.
-    assert placed.startswith("The number of pods placed is 33 % lower with worst-fit: 4 against 6.")
-    assert re.match("The imbalance is .* lower with worst-fit: 0 against", imbalance)
+    nodes, placed, imbalance = findings(result)
+    assert "worst-fit" not in nodes.sentences[0]  # It leaves out both large pods.
+    assert (placed.variant, placed.means) == ("worst-fit", [4, 6])
+    assert (imbalance.variant, imbalance.means[0], imbalance.is_best) == ("worst-fit", 0, True)
 
 
 def test_answer_states_that_no_pod_fits() -> None:

@@ -6,6 +6,7 @@ import pandas as pd
 import pytest
 
 from k8slab import SuiteComparison
+from tests.support.answers import numbers
 
 
 def result_of(slowdowns, longest_waits=None, baseline=None, **entries):
@@ -27,7 +28,7 @@ def result_of(slowdowns, longest_waits=None, baseline=None, **entries):
 def test_ratio_is_given_only_if_inputs_differ_in_scale():
     assert "geometric" not in result_of({"a": [10, 12], "b": [11, 13]}).text
     text = result_of({"a": [1, 100], "b": [2, 800]}).text
-    assert "geometric mean ratio to the best mean bounded slowdown is 1.000, against 4.000 for b" in text
+    assert numbers(text.partition("geometric mean ratio")[2])[:2] == [1, 4]
 
 
 @pytest.mark.long

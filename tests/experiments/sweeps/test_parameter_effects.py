@@ -5,6 +5,8 @@ import pytest
 from matplotlib.figure import Figure
 
 import k8slab
+from k8slab.analysis.trials.contrast import Clarity
+from tests.support.answers import finding, findings, numbers
 
 GRID = {"a": [0, 1], "b": [0, 1, 2], "c": [0, 1]}
 
@@ -25,10 +27,10 @@ def test_planted_effects_come_by_size_and_the_idle_parameter_is_named():
     assert frame["parameter"].tolist() == ["b", "a", "c"]
     assert frame["effect"].tolist() == pytest.approx([10, -3, 0], abs=0.1)
     assert frame["distinguishable"].tolist() == [True, True, False]
-    _, first, second = result.text.splitlines()
-    assert first.startswith("As b goes from 0 to 2, latency rises in every condition; at a=1, c=1, from 19.4 to 29.5")
-    assert second.startswith("Against a=0, latency is 9.1 to 14 % lower with a=1 in every condition")
-    assert second.endswith("Changing c has no clear effect on it.")
+    of_b, of_a, idle = findings(result)
+    assert (of_b.variant, of_b.condition, of_b.means) == ("b=2", "a=1, c=1", [29.5, 19.4])
+    assert (of_a.variant, of_a.values[2]) == ("a=1", pytest.approx(-3, abs=0.2))
+    assert (idle.variant, idle.baseline) == ("", "c=0")
 
 
 @pytest.mark.long
@@ -36,7 +38,8 @@ def test_effect_that_reverses_is_given_in_place_of_its_average():
     result = swept(lambda a, b, c: a * (10 - 18 * c) + b, noise=0)
     row = result.effects().set_index("parameter").loc["a"]
     assert row[["effect", "depends_on", "strongest", "weakest", "verdict"]].tolist() == [1, "c", 10, -8, "exact"]
-    assert "10 higher with a=1 at b=0, c=0 (10 against 0), but 8 lower at b=0, c=1" in result.text
+    (of_a,) = (found for found in findings(result) if found.variant == "a=1")
+    assert list(map(numbers, of_a.sentences)) == [[10, 0], [-8, 0]]
 
 
 @pytest.mark.long
@@ -56,7 +59,7 @@ def test_few_seeds_give_estimates_and_no_verdict():
 @pytest.mark.long
 def test_hundredfold_effect_is_not_called_chance():
     result = swept(lambda a, b, c: 10**b, grid={"a": [0, 1, 2], "b": [0, 1, 2]})
-    assert "latency rises in every condition" in result.text
+    assert (finding(result).variant, finding(result).clarity) == ("b=2", Clarity.SIGNIFICANT)
     assert "chance" not in result.text
 
 
@@ -91,7 +94,7 @@ def test_noise_rarely_has_an_effect(distribution, metrics, sweeps):
     claims = 0
     for first in range(0, 10 * sweeps, 10):
         result = k8slab.sweep(trial, {"a": [0, 1], "b": [0, 1, 2]}, range(first, first + 10), workers=1, progress=False)
-        claims += not result.text.splitlines()[1].startswith(("Changing a or b has no", "Changing b or a has no"))
+        claims += not result.text.startswith(("Changing a or b has no", "Changing b or a has no"))
     print(claims, "of", sweeps)
     # The expected 5 %, and two standard errors.
     assert claims <= 0.05 * sweeps + 2 * (0.05 * 0.95 * sweeps) ** 0.5
