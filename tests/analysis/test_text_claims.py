@@ -219,7 +219,7 @@ def test_texts_of_experiments_give_conflicts_and_a_short_wait():
     assert numbers(note_with(study, "schedulers", "count=3")) == [3, 2]
     removed = timed(1).counterfactual(schedulers=None, seeds=2, **QUIET)
     assert finding(removed).means[0] == 0 < finding(removed).means[1] < 1
-    assert numbers(note_with(removed, "schedulers")) == [0, 3]
+    assert numbers(note_with(removed, "conflicts")) == [0, 3]
     assert numbers(note_with(removed.focus("cpu_requested_mean"), "mean wait"))[-2:] == [0, 0.02]
 
 

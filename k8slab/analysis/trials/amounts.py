@@ -87,7 +87,8 @@ class ComparedValues:
 
     def level(self, mean: float) -> str:
         """Return a mean with its unit. Zero needs none, unless it is a share or a duration."""
-        return self._with_unit(self._number(mean), self._record.symbol if mean or self._record.is_share else "")
+        text = self._number(mean, is_level=True)
+        return self._with_unit(text, self._record.symbol if mean or self._record.is_share else "")
 
     def difference(self, gap: Interval) -> str:
         """Return a difference with its sign and unit, and its confidence interval unless both ends look the same."""
@@ -101,7 +102,7 @@ class ComparedValues:
     def _with_unit(self, number_text: str, unit: str) -> str:
         return number_text if self._unit_ns else f"{number_text} {unit}".rstrip()
 
-    def _number(self, value: float, *, signed: bool = False) -> str:
+    def _number(self, value: float, *, signed: bool = False, is_level: bool = False) -> str:
         """Return a number. Only a duration has its unit, because the ends of its interval can have different ones."""
         if not math.isfinite(value):
             return "n/a"
@@ -109,8 +110,9 @@ class ComparedValues:
         if self._is_clock_time:
             return sign + _duration(self._record, value, 2)
         text = f"{value:,.{self._decimals}f}"
-        if not round(value, self._decimals):  # "-0.0" would hide whether an interval includes zero.
-            text = number(round(value, self._decimals + _MAX_DIGITS), 2)
+        # A small mean would keep only one digit, and "-0.0" would hide whether an interval includes zero.
+        if abs(value) * 10**self._decimals < (10 if is_level else 0.5):
+            text = number(round(value, self._decimals + _MAX_DIGITS), _LEVEL_DIGITS if is_level else 2)
         return sign + text + (self._record.unit if self._unit_ns else "")
 
 

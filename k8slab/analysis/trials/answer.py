@@ -82,17 +82,16 @@ def _backlog_sentence(findings: Findings) -> str:
 
 
 def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequence[str] = ()) -> Findings:
-    """Compare the variants with the baseline in each metric.
+    """Compare the variants with the baseline: in full for the first metric, and in one short sentence for each other.
 
     ranking : the variants of the first contrast by name, best first, if not its metric alone decides that
     """
     first, *further = contrasts
     findings = [(first, finding_of(first, ranking))]
     for contrast in further:
-        # An outcome that the user did not ask for gets one short sentence. A third one needs a difference to be told.
-        is_brief = contrast.metric not in study.question.metrics
-        finding = finding_of(contrast, is_brief=is_brief)
-        if not (is_brief and finding.is_tie and len(findings) > 1):
+        finding = finding_of(contrast, is_brief=True)
+        # A third outcome is worth a sentence only if it differs, or if the user asked for it.
+        if len(findings) < 2 or not finding.is_tie or contrast.metric in study.question.metrics:
             findings.append((contrast, finding))
     return _with_workload_nodes(study, findings)
 
@@ -107,7 +106,7 @@ def _with_workload_nodes(study: Study, findings: Findings) -> Findings:
     contrast = Contrast(asked["nodes_used"].pairing, "workload_nodes")
     if not (asked["nodes_used"].means > contrast.means).any():
         return findings
-    finding = finding_of(contrast)
+    finding = finding_of(contrast, is_brief=True)
     note = "Nodes with only DaemonSet or static pods count as used, but not as workload nodes."
     return [*findings, (contrast, finding._replace(notes=[*finding.notes, note]))]
 

@@ -140,6 +140,6 @@ class _NoteWriter:
         """Return " with" and the variants whose count is not zero, the largest count first; empty without names."""
         by_count = np.argsort(-count_by_variant, kind="stable").tolist()
         names = [self._name_variant(variant) for variant in by_count if count_by_variant[variant]]
-        # A list of names that contain commas themselves would be ambiguous.
-        limit = 1 if "," in names[0] else _MAX_NAMED
+        # A list of combinations of several parameters would be hard to read.
+        limit = 1 if self._trials.built_keys.shape[1] > 1 else _MAX_NAMED
         return f" with {shortened(names, limit)}" if names[0] else ""

@@ -21,6 +21,7 @@ def sentences(result: SuiteBacktest) -> list[str]:
     best_other = next(iter(rows))
     shown = {name: row for name, row in rows.items() if name in (best_other, TUNED_HPA, DEFAULT_HPA)}
     rivals = [f"{text.with_interval(row.iqm, row)} for {_label(result, name)}" for name, row in shown.items()]
+    rival = "the best other autoscaler on each input" if len(rows) > 1 else _label(result, best_other)
     first = result.ranked()[0]
     doubt = "" if result._normalized_leader == first else text.unclear_winner(result, first, result._normalized_leader)
     return [
@@ -31,7 +32,7 @@ def sentences(result: SuiteBacktest) -> list[str]:
         ),
         "Lower is better, and perfect foresight scores 1.",
         f"On average, {own.policy} leaves {own.unserved_percent:.2f} % of the load unserved.",
-        text.wins_sentence(own, "the best other autoscaler on each input", "this score"),
+        text.wins_sentence(own, rival, "this score"),
         text.worst_sentence(result) if len(result.inputs) > 1 else "",
     ]
 

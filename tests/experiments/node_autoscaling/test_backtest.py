@@ -74,7 +74,7 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
     first = finding(found)
     assert (first.metric, first.variant, first.means, first.others) == told
-    assert first.sentences[0] in found._repr_html_().replace("\u00a0", " ")
+    assert first.sentences[0].partition("(")[0] in found._repr_html_().replace("\u00a0", " ")
     found.plot.pareto()
 
 

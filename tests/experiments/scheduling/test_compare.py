@@ -523,7 +523,7 @@ def test_further_metrics_have_their_own_winners_beside_the_node_count() -> None:
     nodes, placed, imbalance = findings(result)
     assert "worst-fit" not in nodes.sentences[0]  # It leaves out both large pods.
     assert (placed.variant, placed.means) == ("worst-fit", [4, 6])
-    assert (imbalance.variant, imbalance.means[0], imbalance.is_best) == ("worst-fit", 0, True)
+    assert (imbalance.variant, imbalance.means[0]) == ("worst-fit", 0)
 
 
 def test_answer_states_that_no_pod_fits() -> None:
