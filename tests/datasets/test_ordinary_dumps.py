@@ -10,6 +10,7 @@ import pytest
 import k8slab
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.released_inputs import recorded_inputs
+from tests.support.answers import findings
 from tests.support.paths import ROOT, SHARED
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -129,7 +130,7 @@ def test_answer_about_nodes_used_gives_workload_nodes_if_they_differ(daemons):
     )
     for result in (compared, swept):
         assert result.frame["nodes_used"].min() == (3 if daemons else 1)
-        assert (result.focus("workload_nodes").text.splitlines()[1] in result.text) == bool(daemons)
+        assert ("workload_nodes" in [found.metric for found in findings(result)]) == bool(daemons)
         assert ("DaemonSet" in result.text) == bool(daemons)
 
 

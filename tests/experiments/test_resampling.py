@@ -12,6 +12,7 @@ from k8slab.analysis.trials import statistics
 from k8slab.datasets import load_trace
 from k8slab.datasets.traces.resampling import Blocks
 from k8slab.errors import InputError, InputWarning
+from tests.support.answers import note_with, numbers
 
 DAY = 86_400
 
@@ -178,7 +179,7 @@ def test_replay_pairs_the_queues_on_each_sample_and_keeps_the_intervals_when_sav
     assert result.trials.intervals("wait_mean").loc[0, "high"] == pytest.approx(expected.high)
     assert result.differences(metric="jobs_submitted")["verdict"].tolist() == ["equal"]
     assert result.differences(metric="wait_mean")["verdict"].tolist() == ["lower"]
-    assert "is lower with sjf than with fcfs in 6 of 6 samples, by " in result.text
+    assert numbers(note_with(result, "lower with sjf")) == [6, 6]
     assert "8 blocks of 1d" in result.methods()
     result.save(tmp_path / "replay")
     loaded = k8slab.load(tmp_path / "replay")

@@ -19,6 +19,7 @@ from k8slab.simulation import (
     VerticalAutoscaler,
     WorkloadUpdate,
 )
+from tests.support.answers import finding
 from tests.support.simulation.scenarios import load_scenario
 
 NAMES = [
@@ -167,7 +168,7 @@ def test_backtest_and_sweep_have_the_metrics(tmp_path):
     k8slab.backtest(simulation(), variants, until=400, seeds=1, workers=1, progress=False).save(tmp_path)
     result = k8slab.load(tmp_path)
     assert result.frame.loc[0, NAMES].tolist() == pytest.approx(FIXED)
-    assert "under-provisioning timeshare is 25 percentage points lower with five: 0 against 25 %" in result.text
+    assert ("under-provisioning" in finding(result).sentences[0], finding(result).means) == (True, [0, 25])
     assert [bar.get_width() for bar in result.plot.elasticity().axes[1].patches] == [25, 0]
 
     def simulate(replicas, seed):

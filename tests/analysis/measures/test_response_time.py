@@ -141,7 +141,7 @@ def test_backlog_under_a_limit_throttles_every_period():
 def test_percentile_that_jumps_with_the_load_is_flagged():
     # Between the utilizations of 0.35 and 0.4, throttling begins to reach one request in a hundred.
     reporter = ResponseTime("web", "5ms", "1s", sigma=0, balancer="random")
-    with pytest.warns(InputWarning, match="jump with the load"):
+    with pytest.warns(InputWarning, match="percentiles jump"):
         run = run_with(web(0.25, 1, 0.25 * 0.38), reporter=reporter)
     assert values(run)["unchecked_percent"] == pytest.approx(100)
 
@@ -162,7 +162,7 @@ def test_neighbors_leave_the_spare_cpu_or_the_share_by_requests(neighbor_cores, 
 
 @pytest.mark.long
 def test_replicas_without_limits_share_their_node_as_one_queue():
-    with pytest.warns(InputWarning, match="compete for a busy node"):
+    with pytest.warns(InputWarning, match="busy node"):
         result = values(run_with(web(0.25, 4, 1, limited=False), cores=2, reporter=REPORTER))
     assert result["mean"] == pytest.approx(10 * (1 + 1 / 3))
     assert result["unchecked_percent"] == pytest.approx(100)

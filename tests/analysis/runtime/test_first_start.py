@@ -7,6 +7,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from tests.support.answers import finding
 
 NODES = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi"})
 WEB = sim.Deployment("web", {"cpu": 1}, replicas=4, startup="1m", load=sim.Load(cpu=1))
@@ -87,4 +88,4 @@ def test_experiments_lead_with_the_overload_after_the_first_start():
     scalers = {f"{count} replicas": sim.HorizontalAutoscaler("web", count, count) for count in (4, 8)}
     result = k8slab.backtest(k8slab.Simulation(NODES, SPIKY, start_ready=False), scalers, until="10m", seeds=1, **QUIET)
     assert result.leading_metrics[0] == "overload_after_start_percent"
-    assert "lower with 8 replicas: 0 against" in result.text.splitlines()[1]
+    assert (finding(result).variant, finding(result).means[0]) == ("8 replicas", 0)

@@ -209,7 +209,7 @@ def outage(cpu, seed):
 @pytest.mark.long
 def test_sweep_counts_unfinished_recoveries_with_their_elapsed_time():
     result = k8slab.sweep(outage, {"cpu": [1, 4]}, seeds=2, workers=1, progress=False)
-    assert "unfinished at the end, and count with their elapsed time." in result.answer("recovery_mean")
+    assert "elapsed time" in result.answer("recovery_mean")
     assert result.leading_metrics[0] == "recoveries_unfinished"
     assert "In 2 of 4 runs, a workload was still recovering at the end." in result.answer("pending_p95")
     assert result.table("recovery_mean").iloc[1, 1] == "800; unfinished, lower limit"

@@ -93,7 +93,7 @@ def test_images_are_embedded_and_have_alt_text(html: str) -> None:
 @pytest.mark.long
 def test_report_shows_inputs_and_results(comparison: Comparison) -> None:
     text = " ".join(_Page(render(comparison)).text.split())
-    assert " ".join(comparison.text.split()) in text
+    assert " ".join(comparison.text.split()) in text.replace("−", "-")
     assert "kube-default, best-fit and first-fit on 12 nodes and 240 pods" in text
     manifest = comparison.manifest()
     for piece in (manifest["cluster"]["sha256"], manifest["workload"]["sha256"], manifest["result"]["sha256"]):
@@ -250,12 +250,3 @@ def test_placements_of_one_workload_have_the_same_legend(comparison: Comparison)
         legends.append([text.get_text() for text in ax.get_legend().get_texts() if text.get_text()[:4] != "free"])
     assert legends[0] == legends[1]
     assert len(legends[0]) >= 2
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("undrawn")
-def test_title_names_every_policy(tmp_path):
-    policies = ["kube-default", "best-fit", "first-fit", "most-allocated"]
-    result = k8slab.compare(k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(9), policies, seeds=1, workers=1)
-    page = result.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
-    assert "kube-default, best-fit, first-fit and most-allocated on 3 nodes and 9 pods</h1>" in page

@@ -15,6 +15,7 @@ from k8slab.cli import app
 from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
 from k8slab.experiments.scheduling.output.report import render
+from tests.support.answers import finding, numbers
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("undrawn")]
 POLICIES = ["least-allocated", "first-fit"]
@@ -52,7 +53,7 @@ def test_policies_are_ranked_by_nodes_with_workload_pods(dump, node_order):
     assert (result.current["workload_nodes"], result.current["idle_node_capacity_percent"]) == (3, 25.0)
     assert result.differences("current placement", "workload_nodes")["difference"].tolist() == [1, -1]
     assert result.placement("current placement", 0).to_frame()["node"].tolist() == list("bcdd")
-    assert "lower with first-fit: 2 against 4" in result.answer()
+    assert (finding(result).variant, finding(result).means) == ("first-fit", [2, 4])
     assert "The current placement uses 3 nodes." in result.answer()
     assert result.plot.policies(ax=Figure().subplots()).get_lines()[-1].get_xdata()[0] == 3
 
@@ -66,7 +67,7 @@ def test_policy_cannot_win_by_leaving_pods_unscheduled(dump):
     idle = k8slab.policy("first-fit").with_filter(reject_all).renamed("idle")
     result = k8slab.compare(*k8slab.read_inputs(dump), [idle, "first-fit"], [0], order="given", progress=False)
     assert result.ranked() == ["first-fit", "idle"]
-    assert "first-fit places all pods, on 4 of the nodes. Some are unschedulable with idle;" in result.text
+    assert numbers(result.text.splitlines()[0].rpartition("idle")[2]) == [4, 4]
     assert "lower with idle" not in result.text
 
 
@@ -132,8 +133,8 @@ def test_manifest_without_daemons_first_shuffles_all_pods():
 @pytest.mark.long
 def test_pod_that_fits_nowhere_does_not_hide_the_node_counts():
     result = k8slab.compare(*chart(cpu="100"), POLICIES, progress=False)
-    assert "lower with first-fit: 2 against 4" in result.text
-    assert "Every policy places 8 of 9 pods" in result.answer()
+    assert (finding(result).variant, finding(result).means) == ("first-fit", [2, 4])
+    assert numbers(result.text)[-2:] == [1, 9]
     assert "4 Insufficient cpu" in render(result)
 
 
@@ -142,5 +143,6 @@ def test_current_placement_can_be_the_baseline_of_a_question(dump, tmp_path):
     options = ["-p", "first-fit", "--seeds", "1", "--workers", "1", "--out", str(tmp_path / "out")]
     CliRunner().invoke(app, ["compare", "--cluster", dump, *options])
     result = k8slab.load(tmp_path / "out").focus(baseline="current placement")
-    assert "lower with first-fit: 2 against 3" in result._report_html()
+    assert (finding(result).baseline, finding(result).means) == ("current placement", [2, 3])
+    assert finding(result).sentences[0].partition(":")[0] in result._report_html()
     assert result.table()["policy"].tolist() == ["first-fit", "current placement"]

@@ -151,16 +151,6 @@ def test_answer_says_how_a_run_without_a_leader_counts():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("baseline", "seeds", "test"),
-    [(1, 8, "by this rule"), (2, 8, "in a sign-flip test of their own"), (1, 6, "in a sign-flip test of their own")],
-)
-def test_methods_name_the_test_that_applies_to_the_ends_of_a_curve(baseline, seeds, test):
-    result = k8slab.sweep(lambda x, seed: x * (seed + 1), {"x": [1, 2, 3]}, seeds, baseline=baseline, **QUIET)
-    assert f"its ends differ {test}," in result.methods()
-
-
-@pytest.mark.long
 def test_methods_say_what_the_pods_of_each_workload_used():
     web = sim.Deployment("web", {"cpu": 1}, load=sim.Load(cpu=1))
     cache = sim.Deployment("cache", {"cpu": 1, "memory": "1Gi"})

@@ -9,7 +9,9 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.analysis.trials.contrast import Clarity
 from k8slab.datasets import load_trace
+from tests.support.answers import finding
 
 pytestmark = pytest.mark.long
 
@@ -110,7 +112,9 @@ def test_queue_that_rejects_long_tasks_does_not_win(until, end_s, unfinished):
         times = ends.groupby(job).max().clip(upper=end_s) - 100 * np.arange(10)
         assert summary.loc[queue, "workflow_jct_mean"] == pytest.approx(times.mean())
         assert summary.loc[queue, "workflow_jct_p50"] == pytest.approx(times.median())
-    assert result.text.index("honest") < result.text.index("picky")
+    found = finding(result)
+    assert (found.metric, found.variant) == ("workflow_jct_mean", "picky")
+    assert found.clarity is Clarity.NOT_RANKED or found.means[0] > found.means[1]
 
 
 def alibaba_jobs():

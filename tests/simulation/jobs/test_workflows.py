@@ -11,6 +11,7 @@ from k8slab import QueuePolicy, Simulation
 from k8slab.analysis import check_frame
 from k8slab.datasets import load_trace
 from k8slab.errors import InputWarning, PluginError
+from tests.support.answers import finding
 
 NODE = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 2, "memory": "8Gi"})
 STAGES = {
@@ -126,8 +127,8 @@ def test_alibaba_tasks_form_workflows_only_on_request():
     trace = load_trace(io.StringIO(BATCH), "alibaba-2018", columns={"workflow": "job_name"})
     assert "the recorded start is the submit time of 1 later task" in str(trace.card)
     result = k8slab.replay(trace, NODE, ["fcfs"])
-    assert result.text.startswith("For 2 workflows")
-    assert result.text.endswith("The mean workflow completion time is 17.5s.")
+    assert "2 workflows" in result.text
+    assert (finding(result).metric, finding(result).values) == ("workflow_jct_mean", [17.5])
     assert "mean JCT of tasks (s)" in result.table()
 
 

@@ -10,6 +10,7 @@ from k8slab import simulation as sim
 from k8slab.datasets import load_trace
 from k8slab.experiments.environments.job_queue_env import JobQueueEnv
 from k8slab.experiments.runtime.scenario import parse_scenario
+from tests.support.answers import findings
 from tests.support.explorer import page_data
 from tests.support.simulation.start_delays import PULLS, ends, nodes, outage, pods, simulate, simulation
 
@@ -68,8 +69,8 @@ def test_policy_that_trades_waits_for_delays_does_not_win_unnoticed():
 
     run = study(only_warm)
     assert "Pod y waited 1m" in run.explain("y").text
-    text = run.counterfactual(policy="first-fit", progress=False).text
-    assert "mean start delay is 2m 30s with first-fit, against 0" in text
+    reported = findings(run.counterfactual(policy="first-fit", progress=False))
+    assert [one.means for one in reported if "start delay" in one.sentences[0]] == [[150, 0]]
     asked = k8slab.sweep(
         study, {"policy": [only_warm, "first-fit"]}, 1, metric="pending_mean", workers=1, progress=False
     )
