@@ -2,7 +2,7 @@
 
 There are two such loops. That of plain queues knows nothing of the accounts, so `replay` derives them afterward from
 its events. That of preemptive queues updates the columns by job itself. It lacks only those by pod, which `export_work`
-and `import_work` translate. `work_accounts` describes all columns.
+and `import_work` translate. Work is measured in nanoseconds of run time at speed 1.
 """
 
 import heapq
@@ -38,7 +38,16 @@ class _PodEvents(NamedTuple):
 
 
 class IntervalAccounts(WorkAccounts):
-    """The methods of `JobProgress` that compiled loops need."""
+    """The methods of `JobProgress` that compiled loops need. They update these columns of `WorkAccounts`.
+
+    done_ns, _pod_done : the work that each job and each pod has done
+    _pod_saved  : the part of a pod's work that a checkpoint has saved
+    _pod_end    : the time at which a pod will finish, or NEVER
+    attained_ns : the time for which a job has held nodes. `attained_gpu_s` is that time multiplied by its GPUs
+    cost_ns     : the delay of a job's latest start, which is `_start_cost_ns` for its first
+    overhead_ns : the time that a job has spent on such delays and on writing checkpoints
+    since_ns    : the time up to which a running job's accounts are complete; NEVER for any other job
+    """
 
     def replay(self) -> None:
         """Update the accounts from the journal of an interval in which jobs started whole, and ran at speed 1."""
@@ -91,7 +100,8 @@ class IntervalAccounts(WorkAccounts):
         is_last_end = is_end & (events.at_ns == end_ns[index_of_event])
         ends_together = np.bincount(index_of_event[is_last_end], minlength=len(jobs)) == self.table.size[jobs]
         has_worked = held_ns > self._start_cost_ns
-        is_first_run = (self.attained_ns[jobs] == 0) & (self.done_ns[jobs] == 0) & ~np.isin(jobs, [*self._orphaned])
+        has_lost_pods = np.isin(jobs, [*self._orphaned])  # Their replacements would start with the work that was saved.
+        is_first_run = (self.attained_ns[jobs] == 0) & (self.done_ns[jobs] == 0) & ~has_lost_pods
         is_completed = ends_together & has_worked & is_first_run & (held_ns < _MAX_EXACT_NS)
         is_settled = is_completed[index_of_event]
 
@@ -100,11 +110,12 @@ class IntervalAccounts(WorkAccounts):
         work_ns = self._kubelets.lifetime(settled.pod)
         self._pod_done[settled.pod] = work_ns
         self.done_ns[settled.job] = work_ns
-        if self._interval_ns is not None:
-            interval_ns = max(self._interval_ns, 1)
+        if self._interval_ns is not None:  # Jobs take periodic checkpoints.
+            work_per_checkpoint_ns = max(self._interval_ns, 1)  # 0 means that all work is saved at once
+            write_ns = self.checkpoints.cost_ns
             running_ns = held_ns[index_of_event[is_settled]] - self._start_cost_ns
-            checkpoints = running_ns // (interval_ns + self.checkpoints.cost_ns)
-            self._pod_saved[settled.pod] = np.minimum(checkpoints * interval_ns, work_ns)
+            checkpoints = running_ns // (work_per_checkpoint_ns + write_ns)
+            self._pod_saved[settled.pod] = np.minimum(checkpoints * work_per_checkpoint_ns, work_ns)
 
         # At speed 1, all time beyond a job's work was overhead.
         completed = jobs[is_completed]

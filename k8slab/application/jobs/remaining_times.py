@@ -1,6 +1,7 @@
 """Predict how long the pods of jobs will hold their nodes. Backfilling needs this to know when capacity returns.
 
-`work_accounts` defines work, as opposed to time, and the columns that are read here.
+Work is measured in nanoseconds of run time at speed 1. A pod's remaining time is the delay until it works, plus its
+remaining work divided by its speed, plus the pauses in which it writes checkpoints.
 """
 
 import numpy as np
@@ -12,30 +13,39 @@ from k8slab.domain.ports.state import is_in_start_delay
 
 
 class RemainingTimes(WorkAccounts):
-    """The predictions of `JobProgress`. They change no account."""
+    """The predictions of `JobProgress`. They read these attributes of `WorkAccounts`, and change none.
+
+    since_ns    : by job, the time up to which its accounts are complete
+    resume_ns   : by job, the time from which it does work. NEVER if it cannot, as after a fault of its node
+    attained_ns : by job, the time for which it has held nodes. A job that has held any pays the cost of a restart
+    _pod_done   : by pod, the work that it had done at `since_ns`
+    _pod_runs   : by pod, whether the accounts know that it is bound. They learn of bindings a moment after the state
+    _orphaned   : by job, a list with the saved work of each lost pod that has no replacement yet
+    writes      : computes the pauses for checkpoints, or is None if they take no time
+    """
 
     def time_left_ns(self, pod_rows: Ints, work_ns: Floats | Ints, now_ns: int, speed: float = 1.0) -> Floats:
         """Return float64[n]: how long pods of jobs will hold their nodes, if they have this much work in total.
 
         A bound pod keeps its current speed. A pending one pays its start or restart cost, and then runs at `speed`.
         """
-        self.grow()
+        self.grow()  # New pods need rows in the columns.
         state = self._state
         jobs = self.table.jobs_of(pod_rows)
         done_ns = self._pod_done[pod_rows]
 
-        # Find the speed of each pod. Only the jobs that `sync` has seen running have an entry in `self.speed`.
+        # Find the speed of each pod. `self.speed` has only the jobs that the accounts know to be running.
         is_bound = state.pod_node[pod_rows] >= 0
         is_running = is_bound & self._pod_runs[pod_rows]
         speeds = np.where(is_running, self.speed[jobs], speed)
-        for job in set(jobs[is_bound & ~is_running].tolist()):  # bound since the last `sync`
+        for job in set(jobs[is_bound & ~is_running].tolist()):  # just bound
             no_rows = jobs[:0]
             speeds[is_bound & (jobs == job)] = self.speed_with(job, pod_rows=no_rows, node_rows=no_rows, now_ns=now_ns)
-        # A replacement pod will continue from the saved work of a lost one.
-        for job, saved in self._orphaned.items():
-            if saved:
+        # A replacement pod will continue from the saved work of a lost one. Assume that it is the first one lost.
+        for job, saved_works_ns in self._orphaned.items():
+            if saved_works_ns:
                 is_replacement = ~is_running & (done_ns == 0) & (jobs == job)
-                done_ns[is_replacement] = saved[0]
+                done_ns[is_replacement] = saved_works_ns[0]
 
         # Find the time from which the remaining work counts, relative to now. For a pod that advances, this time can be
         # in the past, because `done_ns` is the work as of `since_ns`.
@@ -61,7 +71,7 @@ class RemainingTimes(WorkAccounts):
 
     def pending_time_left_ns(self, pod_rows: Ints, work_ns: Ints) -> Ints:
         """Like `time_left_ns`, but in exact integers, for pending pods of no workload that will run at speed 1."""
-        self.grow()
+        self.grow()  # New pods need rows in the columns.
         done_ns = self._pod_done[pod_rows]
         has_run = (self.attained_ns[self.table.jobs_of(pod_rows)] > 0) | (done_ns > 0)
         cost_ns = np.where(has_run, self._restart_cost_ns, self._start_cost_ns)

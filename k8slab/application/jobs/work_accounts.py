@@ -67,7 +67,8 @@ class SpeedPort(Protocol):
 class Loss(NamedTuple):
     """The work that a job lost when it returned to its last checkpoint.
 
-    amounts : float64[R]  of a gang, each pod's lost work times its requests. None means that of the job as a whole
+    amounts : for a gang, the sum of each pod's lost work times its request, for each resource.
+              It is None for other jobs, whose pods all lose `lost_ns`
     """
 
     job: int
@@ -114,9 +115,11 @@ class WorkAccounts:
     top_speed = 1.0
     # None if writing a checkpoint takes no time.
     writes: CheckpointWrites | None = None
+    # Pickles of earlier releases lack these three columns.
     stalled_ns: Ints = np.zeros(0, dtype=np.int64)
     unsaved_ns: Ints = np.zeros(0, dtype=np.int64)
     wasted_ns: Ints = np.zeros(0, dtype=np.int64)
+    # Whether `cpu_share` has ever slowed a job down.
     _was_throttled = False
 
     def __init__(
@@ -174,7 +177,7 @@ class WorkAccounts:
         return np.minimum(done_ns, self.table.duration_ns[jobs])
 
     def pods_done_at(self, pod_rows: Ints, now_ns: int) -> Ints:
-        """Return int64[n]: the work that pods of jobs have done and not lost. Call `sync` first."""
+        """Return int64[n]: the work that pods of jobs have done and not lost. Call `JobProgress.sync` first."""
         jobs = self.table.jobs_of(pod_rows)
         # All pods of an elastic job share its work, even pods that wait.
         is_working = self._pod_runs[pod_rows] | (self.table.nominal[jobs] > 0)
@@ -218,7 +221,7 @@ class WorkAccounts:
         # At speed 1, lost work took just as much time. At any other speed, that time has its own column.
         lost_ns = self.lost_ns[jobs]
         is_elastic = self.table.nominal[jobs] > 0
-        has_speed = is_elastic | (self.speeds is not None) | self._was_throttled
+        has_other_speed = is_elastic | (self.speeds is not None) | self._was_throttled
         kept_ns = self.done_at(jobs, now_ns)
         if len(self.wasted_ns) < len(jobs):  # A pickle of an earlier release has only the amounts of work.
             wasted_ns = working_ns * (lost_ns / np.maximum(kept_ns + lost_ns, 1))
@@ -226,7 +229,7 @@ class WorkAccounts:
             wasted_ns = self.wasted_ns[jobs].astype(np.float64)
         # A job that has kept no work has wasted all its working time.
         wasted_ns = np.where(kept_ns > 0, wasted_ns, working_ns)
-        return np.asarray(np.maximum(working_ns - np.where(has_speed, wasted_ns, lost_ns), 0))
+        return np.asarray(np.maximum(working_ns - np.where(has_other_speed, wasted_ns, lost_ns), 0))
 
     def _stalled_until(self, job: int, now_ns: int) -> int:
         """Return the time since `since_ns` in which a running job waited for a machine, or in a restart's backoff."""
