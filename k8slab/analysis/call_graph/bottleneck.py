@@ -3,6 +3,9 @@
 A call's time counts for a service while the call computes there, or waits for a thread or for CPU. It does not count
 while the call waits for its own calls, so a slow database is not blamed on its callers. Neither are the calls that a
 caller rejects because it is full of such waiting calls.
+
+A failed request costs one timeout. If the failed requests together cost more than the time of all calls, the bottleneck
+is the service that rejected or lost most calls.
 """
 
 from typing import Final, NamedTuple

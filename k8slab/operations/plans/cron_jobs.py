@@ -144,10 +144,10 @@ class CronJobs:
         """Return the notices of a plan after which the CronJobs `missing` lack the room that they have now."""
         found = []
         if active := sorted(set(missing) - self._suspended):
-            message = f"It leaves no room for the next run of {named(active)}."
+            message = f"The plan leaves no room for the next run of {named(active)}."
             found.append(Notice(NO_ROOM, message, len(active)))
         if suspended := sorted(self._suspended.intersection(missing)):
-            message = f"It leaves no room for the suspended {named(suspended)}."
+            message = f"The plan leaves no room for the suspended {named(suspended)}."
             found.append(Notice(NO_ROOM, message, len(suspended)))
         return found
 

@@ -17,7 +17,7 @@ from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision
 
-_ONLY_SPOT: Final = Notice("only-spot-nodes", "It leaves only spot nodes.")
+_ONLY_SPOT: Final = Notice("only-spot-nodes", "The plan leaves only spot nodes.")
 
 
 def risks(disruptions: Disruptions) -> Iterator[Notice]:
@@ -25,7 +25,7 @@ def risks(disruptions: Disruptions) -> Iterator[Notice]:
     if names := sorted(disruptions.unsized):
         yield Notice("no-requests", f"Pods without requests may not fit: {some(names)}.", len(names))
     if names := sorted(disruptions.one_node):
-        yield Notice("one-node", f"It can put all pods of {some(names)} on one node.", len(names))
+        yield Notice("one-node", f"The plan can put all pods of {some(names)} on one node.", len(names))
 
 
 def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
@@ -59,7 +59,7 @@ def _lost_zones(cluster: Settled, stays: Mask) -> list[Notice]:
     lost = sorted(set(zones[workers].tolist()) - set(zones[workers & stays].tolist()) - {""})
     if not lost:
         return []
-    message = f"It leaves no worker node in {'zone' if len(lost) == 1 else 'zones'} {some(lost)}."
+    message = f"The plan leaves no worker node in {'zone' if len(lost) == 1 else 'zones'} {some(lost)}."
     return [Notice("fewer-zones", message, len(lost))]
 
 
@@ -73,7 +73,9 @@ def _workloads_in_one_zone(before: Settled, after: Settled) -> list[Notice]:
         for name, nodes in sorted(_nodes_by_workload(after).items())
         if len(set(nodes)) > 1 and len(set(zones_after[nodes])) == 1 and len(set(zones_before[earlier[name]])) > 1
     ]
-    return [Notice("fewer-zones", f"It can put all pods of {some(names)} in one zone.", len(names))] if names else []
+    if not names:
+        return []
+    return [Notice("fewer-zones", f"The plan can put all pods of {some(names)} in one zone.", len(names))]
 
 
 def _nodes_by_workload(cluster: Settled) -> defaultdict[str, list[int]]:
@@ -104,7 +106,7 @@ def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask
     affected = limited_to_spot[(nodes >= 0) & ~is_spot[nodes]]
     if not len(affected):
         return []
-    message = f"It leaves only spot nodes for {cluster.listed(affected.tolist())}."
+    message = f"The plan leaves only spot nodes for {cluster.listed(affected.tolist())}."
     return [Notice("only-spot-nodes", message, len(affected))]
 
 
@@ -118,7 +120,7 @@ def _workloads_moved_to_spot(before: Settled, after: Settled) -> list[Notice]:
     ]
     if not names:
         return []
-    return [Notice("moved-to-spot", f"It can move pods of {some(sorted(names))} to spot nodes.", len(names))]
+    return [Notice("moved-to-spot", f"The plan can move pods of {some(sorted(names))} to spot nodes.", len(names))]
 
 
 def _blocked_rollouts(before: Settled, after: Settled) -> list[Notice]:
@@ -127,7 +129,7 @@ def _blocked_rollouts(before: Settled, after: Settled) -> list[Notice]:
         blocked -= set(_without_room_to_surge(before))
     if not blocked:
         return []
-    message = f"It can leave no room for the next rollout of {some(sorted(blocked))}."
+    message = f"The plan can leave no room for the next rollout of {some(sorted(blocked))}."
     return [Notice("no-room-for-rollouts", message, len(blocked))]
 
 

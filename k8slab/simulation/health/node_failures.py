@@ -316,6 +316,9 @@ class ListedFailures(Fault):
     partitioned node report no metrics. The containers of a node that was down restart when it returns. A node that is
     not ready still stops its evicted pods.
 
+    A pod on a partitioned node cannot report its completion, so it runs again if it is evicted. If the other pods of
+    its gang have completed by then, they do not run again.
+
     Examples
     --------
     >>> ListedFailures(events=[{"at": "1h", "duration": "10m", "node": "node-3"}]).kind

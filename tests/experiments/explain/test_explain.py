@@ -91,7 +91,7 @@ def test_node_of_cluster_autoscaler_is_launched_kept_and_removed():
     assert "launched at 10s by cluster-autoscaler (1 waiting pod" in run.explain(added).answer
     assert "unneeded for" in run.explain(added).answer
     assert "75 %, was above the threshold of 50 %" in run.explain(added, 500).answer
-    assert "unneeded for 10m, and it had been only since 20m." in run.explain(added, 1500).answer
+    assert "unneeded for 10m, and it had been unneeded only since 20m." in run.explain(added, 1500).answer
     assert "minimum of 1 node" in run.explain(first).answer
     assert "max node group size reached" in run.explain("c").details[0]
     assert [len(run.at(time)) for time in (50, 100, "1h")] == [1, 2, 1]

@@ -55,7 +55,7 @@ def test_disruption_budget_keeps_the_nodes_beyond_its_allowance(allowed, kept):
 def test_node_is_not_examined_again_as_soon_as_its_blocking_pod_ends():
     result = run(pods(name=list("abc"), cpu=1, duration_s=30), 400)
     assert set(reasons(result, 309)) == {f"it had a pod that could not be evicted{EXAMINED}"}
-    assert set(reasons(result, 310)) == {"a node must be unneeded for 20s, and it had been only since 5m 10s."}
+    assert set(reasons(result, 310)) == {"a node must be unneeded for 20s, and it had been unneeded only since 5m 10s."}
 
 
 @pytest.mark.long
@@ -91,7 +91,7 @@ def test_group_that_scales_as_a_whole_keeps_its_unneeded_nodes():
     [
         ({"scale_down_unready_enabled": False}, "scale-down of unready nodes was disabled."),
         ({"ok_unready": 0, "max_unready_percent": 0}, "it had halted at 50s (1 of 3 nodes are unready)."),
-        ({"unready_time": "1h"}, "a node must be unneeded for 1h, and it had been only since 10s."),
+        ({"unready_time": "1h"}, "a node must be unneeded for 1h, and it had been unneeded only since 10s."),
     ],
 )
 def test_unready_node_has_its_own_rules(settings, expected):

@@ -63,7 +63,7 @@ def test_group_size_counts_nodes_from_their_launch_to_their_end(grown, at_s, is_
 
 
 def test_empty_node_waits_for_the_unneeded_time(grown):
-    assert {reason(grown, 1, at_s) for at_s in (200, 269)} == {f"{KEPT}{TIMER}it had been only since 3m 20s."}
+    assert {reason(grown, 1, at_s) for at_s in (200, 269)} == {f"{KEPT}{TIMER}it had been unneeded only since 3m 20s."}
     assert reason(grown, 1, 270) == "cluster-autoscaler had begun to remove it."
 
 
@@ -131,7 +131,7 @@ def test_one_node_with_room_suffices_for_a_replica():
     run = autoscaled(workloads, 20, {"initial": 3, "max_size": 3})
     assert reason(run, 2, 9) == f"{KEPT}no scan had examined it yet."
     # The small replica would move to the empty node, and have no place if that went too.
-    assert reason(run, 0, 10) == f"{KEPT}{TIMER}it had been only since 10s."
+    assert reason(run, 0, 10) == f"{KEPT}{TIMER}it had been unneeded only since 10s."
     assert reason(run, 2, 10).startswith(f"{KEPT}the other nodes had no room for all of its pods")
 
 

@@ -126,11 +126,13 @@ def test_plan_without_commands_claims_no_saving_change_or_outage(fields):
 @pytest.mark.long
 def test_plan_with_everything_has_ten_lines_and_a_text_that_is_not_cut_off():
     names = [f"payments/service-{number}" for number in range(50)]
-    losses = tuple(Notice(code, "It leaves no room at all for this.") for code in ("fewer-zones", "only-spot-nodes"))
+    losses = tuple(
+        Notice(code, "The plan leaves no room at all for this.") for code in ("fewer-zones", "only-spot-nodes")
+    )
     disruptions = Disruptions(*(frozenset(names[start::4]) for start in range(4)))
     fields = {"stranded": ["p"], "survive": "zone", "unevaluated": (Notice("other", "Unknown."),), "interrupted": True}
     plan = cheapest(disruptions=disruptions, given_up=losses, moves=MOVES, by_hand=["shop/p"], resized=MOVES, **fields)
-    assert (len(plan.overview), plan.overview[-1]) == (10, "It gives up zones, on-demand nodes and local data.")
+    assert (len(plan.overview), plan.overview[-1]) == (10, "The plan gives up zones, on-demand nodes and local data.")
     assert plan.text.endswith(plan.overview[-1])
     assert 0 < len(set(names) & {word.rstrip(",.") for word in plan.text.split()}) <= 4 * 5
     assert set(names) <= {word.rstrip(",.") for word in " ".join(plan.complete_lists).split()}

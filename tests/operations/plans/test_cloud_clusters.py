@@ -39,7 +39,7 @@ def test_virtual_node_is_neither_headroom_nor_an_on_demand_node():
     assert ask(eks_node("a"), eks_node("b"), VIRTUAL, *full).consolidate(headroom=0.2, effort=0.01).drainable == []
     pinned = deployment("web", ["a"], nodeSelector=SPOT)
     plan = ask(eks_node("a", labels=SPOT), eks_node("b"), VIRTUAL, *pinned).consolidate(effort=0.01)
-    assert (len(plan.drainable), plan.overview[-1]) == (1, "It leaves only spot nodes.")
+    assert (len(plan.drainable), plan.overview[-1]) == (1, "The plan leaves only spot nodes.")
 
 
 @pytest.mark.long

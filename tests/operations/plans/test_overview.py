@@ -75,7 +75,7 @@ def test_consolidation_states_what_the_drains_of_its_nodes_do():
         "Workloads that go down: default/alone.",
         "Workloads that go down if pods start slowly: default/lax, default/pair.",
         "Jobs that restart: default/train.",
-        "It can put all pods of default/api, default/lax, default/pair and 1 more on one node.",
+        "The plan can put all pods of default/api, default/lax, default/pair and 1 more on one node.",
     ]
     assert plan.outages == cluster.change(cordon=plan.drainable, drain=plan.drainable, one_by_one=True).outages
     assert sorted([*plan.outages, *plan.possible_outages]) == cluster.drain(plan.drainable).outages

@@ -40,13 +40,13 @@ def test_overview_names_the_zones_that_lose_all_nodes():
     objects = [node("ash", "north"), node("elm", "south"), node("oak", "west"), *staying("elm")]
     objects.append(node("boss", "west", labels={"node-role.kubernetes.io/control-plane": ""}))
     plan = consolidated([*objects, *running("Deployment", "cart", ["ash", "elm", "oak"], pod_spec("500m"))])
-    assert (len(plan.drainable), plan.overview[-1]) == (2, "It leaves no worker node in zones north and west.")
+    assert (len(plan.drainable), plan.overview[-1]) == (2, "The plan leaves no worker node in zones north and west.")
     assert "use --headroom or --survive" in said(plan)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("nodes", "expected"), [("ab", ["It can put all pods of default/web on one node."]), ("b", [])]
+    ("nodes", "expected"), [("ab", ["The plan can put all pods of default/web on one node."]), ("b", [])]
 )
 def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
     objects = [node("a", "x"), node("b", "y"), node("c", "x"), *staying("b"), *staying("c", cpu="4")]
@@ -56,7 +56,7 @@ def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("labels", "expected"),
-    [([{}, SPOT], ["It leaves only spot nodes."]), ([SPOT, SPOT], []), ([SPOT, {}], []), ([{}, {}], [])],
+    [([{}, SPOT], ["The plan leaves only spot nodes."]), ([SPOT, SPOT], []), ([SPOT, {}], []), ([{}, {}], [])],
 )
 def test_overview_says_if_only_spot_nodes_remain(labels, expected):
     assert given_up([node("a", labels=labels[0]), node("b", labels=labels[1]), *staying("b")]) == expected
@@ -73,14 +73,14 @@ def test_overview_names_a_workload_that_keeps_two_nodes_of_one_zone():
         *staying("c", cpu="4"),
     ]
     web = running("Deployment", "web", "ab", pod_spec("3"))
-    assert given_up([*objects, *web])[0] == "It can put all pods of default/web in one zone."
+    assert given_up([*objects, *web])[0] == "The plan can put all pods of default/web in one zone."
 
 
 @pytest.mark.long
 def test_overview_names_the_workloads_that_move_to_spot_nodes_and_no_others():
     objects = [node("a"), node("b", labels=SPOT), node("c"), *staying("b"), *staying("c", cpu="4")]
     workloads = [*running("Deployment", "web", "a"), *running("Deployment", "worker", "b")]
-    assert given_up([*objects, *workloads]) == ["It can move pods of default/web to spot nodes."]
+    assert given_up([*objects, *workloads]) == ["The plan can move pods of default/web to spot nodes."]
 
 
 @pytest.mark.long
@@ -94,7 +94,7 @@ def test_pod_that_already_runs_on_a_spot_node_loses_no_on_demand_node():
 def test_on_demand_node_that_the_pods_cannot_use_does_not_count():
     tainted = node("gpu", taints=[{"key": "gpu", "effect": "NoSchedule"}])
     objects = [node("a"), node("b", labels=SPOT), tainted, *staying("b", "gpu"), *running("Deployment", "web", "a")]
-    assert given_up(objects) == ["It leaves only spot nodes for default/web."]
+    assert given_up(objects) == ["The plan leaves only spot nodes for default/web."]
 
 
 @pytest.mark.long

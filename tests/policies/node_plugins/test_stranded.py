@@ -21,7 +21,7 @@ def random_input(seed, count=60):
 
 
 def stranded(pods, model, cpu, memory, free):
-    """The formula of docs/guides/gpus.md, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
+    """The formula in the module's docstring, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
     largest = [max(pod[r] for pod in pods) for r in (0, 1)]
     accepting = [pod for pod in pods if not pod[3] or model in pod[3]]
 

@@ -90,6 +90,9 @@ class Themis:
     - Leases end at different times, so the first job without an offer reserves nodes. Other jobs leave these nodes
       at the end of their leases if there is idle room, and the leases of later jobs on them end with the wait.
 
+    A job that needs the whole cluster can wait for hours. It would be slow on 1/N of the cluster too, so its unfairness
+    stays low. For example, take 8 GPUs that are 75 % busy with one-hour jobs of one GPU. A job of 8 GPUs waits 7 h.
+
     Parameters
     ----------
     lease : str or float, default "10m"

@@ -341,7 +341,7 @@ class CheapestNodesPlan(Plan):
         # A spot node without a spot price is counted at its on-demand price.
         is_upper_bound = self.unpriced and (self._new_nodes["capacity_type"] == "spot").any()
         cost = f"{'at most ' if is_upper_bound else ''}{self.drain_cost_per_hour:,.3f} per hour{current}"
-        kept = f", and {counted(len(self.kept), 'other node')} must stay" if self.kept else ""
+        kept = f", not counting {counted(len(self.kept), 'node')} that cannot be replaced" if self.kept else ""
         matching = f" and {counted(len(self.remaining), 'unchanged node')}" if self.remaining else ""
         sentences = [f"The new nodes{matching} cost {cost}{kept}."]
         if self.max_types is not None:

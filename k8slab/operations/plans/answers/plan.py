@@ -431,7 +431,7 @@ class Plan(Answer):
             subjects.append("local data")
         if self.replayed is not None and self.replayed.cpu_shortage:
             subjects.append("CPU at peaks")
-        return [Fact(f"It gives up {joined(dict.fromkeys(subjects))}.")] if self._losses() else []
+        return [Fact(f"The plan gives up {joined(dict.fromkeys(subjects))}.")] if self._losses() else []
 
     def _count_by_group(self, nodes: pd.DataFrame) -> pd.Series:
         """Count nodes by node group, or else by instance type. The column like names the node whose group counts."""

@@ -125,7 +125,7 @@ def test_changes_say_what_the_current_nodes_lack():
         ({"spare": SPOT_SPARE}, ["cost 0.500 per hour instead of 0.600."]),
         ({"spare": SPOT_SPARE, "unpriced": ["a"], "current_cost_per_hour": None}, ["cost at most 0.500 per hour."]),
         ({"unpriced": ["a"], "kept": ["d"], "max_types": 1}, ["cost 0.200"]),
-        ({"kept": ["d", "e"]}, ["and 2 other nodes must stay."]),
+        ({"kept": ["d", "e"]}, ["not counting 2 nodes that cannot be replaced."]),
         ({"max_types": 2, "max_types_cost_per_hour": 0.1}, ["cost 0.200", "2 types per node group costs 0.100"]),
         ({"max_types": 1}, ["cost 0.200", "no comparable cost"]),
     ],

@@ -149,10 +149,10 @@ def test_current_requests_are_recommended_only_if_their_plan_is_ok(harm, count):
 def test_brief_losses_name_each_subject_once():
     given_up = notices("only-spot-nodes", "moved-to-spot", "some-code")
     (fact,) = consolidation(given_up=given_up, disruptions=DISRUPTIONS, replayed=SHORT_OF_CPU)._brief_losses()
-    assert fact.label.split(", ") == ["It gives up on-demand nodes", "some code", "local data and CPU at peaks."]
+    assert fact.label.split(", ") == ["The plan gives up on-demand nodes", "some code", "local data and CPU at peaks."]
     assert consolidation(given_up=notices("fewer-zones"), replayed=EVICTING)._brief_losses() == []
     (fact,) = consolidation(given_up=notices("fewer-zones"), replayed=replayed({"workload": "web"}))._brief_losses()
-    assert fact.label == "It gives up zones."
+    assert fact.label == "The plan gives up zones."
 
 
 def test_complete_lists_have_the_names_that_the_overview_leaves_out():

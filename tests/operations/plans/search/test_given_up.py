@@ -26,7 +26,7 @@ from tests.support.scheduling.packings import ints, mask
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 MAIN = {"pool": "main"}
-ONLY_SPOT = "It leaves only spot nodes."
+ONLY_SPOT = "The plan leaves only spot nodes."
 
 
 def alone_on_b(kind, name, **fields):
@@ -92,7 +92,7 @@ def test_only_the_workload_that_loses_a_zone_on_demand_nodes_and_rollout_room_is
 def test_loss_of_the_whole_cluster_replaces_that_of_single_workloads(cluster, end):
     only_c_stays = replace(end, drained=ints(0, 1, 3))
     notices = given_up(cluster, *problem_with(cluster, "web-5d9-0"), only_c_stays)
-    assert messages(notices[:-1]) == ["It leaves no worker node in zone x.", ONLY_SPOT]
+    assert messages(notices[:-1]) == ["The plan leaves no worker node in zone x.", ONLY_SPOT]
     assert given_up_by_migration(cluster, cluster.at(end), only_c_stays) == notices
 
 
