@@ -184,7 +184,7 @@ def test_tables_and_plots_of_a_sweep_mark_the_variants_that_fall_behind():
 
 def test_run_and_replay_mark_the_waits_of_a_growing_backlog():
     result = k8slab.replay(trace(1.6), queues=["fcfs", "sjf"], processors=4, **QUIET)
-    assert "The backlog grows with fcfs and sjf" in result.text
+    assert re.search(r"backlog grew with fcfs \(from .*\) and sjf \(from ", result.text)
     assert not re.search(r"\d % (lower|higher)", result.text)
     assert any("backlog" in text for text in texts_of(result.plot.cdf()))
     run = result.runs["fcfs"]

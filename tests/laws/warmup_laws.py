@@ -245,9 +245,9 @@ def count_of_outcomes(x, name):
 
 @rule("backlog_grows")
 def backlog(x, name):
-    """It needs many arrivals, and some that wait."""
-    pods = x.rows("pods", "arrived_s")
-    return x.differs(name, 0) if len(pods) < 40 or not (x.run.reports_jobs or pods.pending_s.any()) else ""
+    """A warm-up never hides the growth. To reveal it, many pods must arrive after the warm-up."""
+    is_same = x.whole[name] or len(x.rows("pods", "arrived_s")) < 40
+    return x.differs(name, x.whole[name]) if is_same else ""
 
 
 @rule(r"response_time_(mean|\w+_percent)")

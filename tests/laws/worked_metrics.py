@@ -28,7 +28,7 @@ WORKED = {
     "analysis/runtime/test_outcome_metrics.py": {
         "test_blocked_drains_are_those_that_began_and_never_finished": "blocked_drains",
     },
-    "analysis/runtime/test_steady_state.py": {
+    "analysis/runtime/test_backlog_growth.py": {
         "test_rule_separates_overload_from_high_load_peaks_and_outages": "backlog_grows",
     },
     "simulation/call_graph/test_coupling.py": {

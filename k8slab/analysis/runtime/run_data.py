@@ -14,15 +14,16 @@ from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence
 from k8slab.analysis.explain.reporter import WaitTables
 from k8slab.analysis.methods.clauses import Clause
+from k8slab.analysis.runtime.backlog_growth import BacklogGrowth
 from k8slab.analysis.runtime.frame_mapping import RunFrames
 from k8slab.analysis.runtime.headline import FailedWork
 from k8slab.analysis.runtime.input_summary import InputSummary, RunSettings
 from k8slab.analysis.runtime.reporter import Metrics
 from k8slab.domain.notices import Notice
 
-# Finding the causes of waits takes long, so a run can be saved without them, and few runs have a call graph. The
-# readers of these fields expect None.
-OPTIONAL_FIELDS: Final = ("wait_tables", "wait_checks", "wait_evidence", "call_summary")
+# Finding the causes of waits takes long, so a run can be saved without them, and few runs have a call graph or a
+# growing backlog. The readers of these fields expect None.
+OPTIONAL_FIELDS: Final = ("wait_tables", "wait_checks", "wait_evidence", "call_summary", "backlog")
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -56,6 +57,7 @@ class RunData:
     usage_sentences: tuple[str, ...] = ()
     usage_settings: tuple[str, ...] = ()
     call_summary: CallSummary | None = None
+    backlog: BacklogGrowth | None = None
 
     # What custom reporters add to the report, the methods paragraph and the text.
     custom_sections: Sequence[Mapping[str, Any]] = ()

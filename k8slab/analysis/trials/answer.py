@@ -6,6 +6,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.analysis.outcomes import NEVER_PLACED
+from k8slab.analysis.trials.backlog import backlog_sentence
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import Finding, finding_of
 from k8slab.analysis.trials.guardrails import guardrail_sentence
@@ -70,15 +71,9 @@ def answer_text(
 
 
 def _backlog_sentence(findings: Findings) -> str:
-    """Name the variants whose backlog grew, if some finding is about waits.
-
-    It says nothing of the others. The test for growth misses some overloads, so they need not keep up.
-    """
+    """Name the variants whose backlog grew, if some finding is about waits."""
     contrast = next((contrast for contrast, _ in findings if contrast.falls_behind.any()), None)
-    if contrast is None:
-        return ""
-    behind = map(contrast.describe, np.flatnonzero(contrast.falls_behind).tolist())
-    return f"The backlog grows with {shortened(behind, _MAX_NAMED)}, so those waits depend on the run's length."
+    return "" if contrast is None else backlog_sentence(contrast.trials, contrast.falls_behind, contrast.describe)
 
 
 def metric_findings(study: Study, contrasts: Iterable[Contrast], ranking: Sequence[str] = ()) -> Findings:

@@ -54,6 +54,7 @@ class Trials:
     random_failures : the variants that draw failures. They are never exact, because another seed may draw a worse one
     random_inputs   : the variants that draw anything. Another seed may show a wait that these have not
     omitted_workflows : int64[variants, seeds or 1]: the result of that function for each run, if any omits workflows
+    backlogs    : for each run whose backlog grew, its variant and the fields of its `BacklogGrowth`
 
     An outage that the end of a run cut short counts with its elapsed time, and a guardrail that a run lacks is 0.
     Statistics use the finite values. `omissions` describes the rest, and one warning per metric reports it.
@@ -76,6 +77,7 @@ class Trials:
     random_failures: Sequence[int] = field(default=(), kw_only=True)
     random_inputs: Sequence[int] = field(default=(), kw_only=True)
     omitted_workflows: Ints | None = field(default=None, kw_only=True)
+    backlogs: Sequence[Sequence[Any]] = field(default=(), kw_only=True)
     # The metrics that `warn` has checked, so that each is reported only once.
     _warned: set[str] = field(default_factory=set, init=False)
     # The cached results of `omissions` and `intervals`, by `cache_key`.

@@ -154,7 +154,7 @@ _PODS: Final = (
         "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
     ),
     Metric("waiting_mean", "mean pending pods", "pods", "The number of pending pods, averaged over time"),
-    Metric(BACKLOG_GROWS, "growing backlog", "flag", "1 if the waiting pods or jobs grew until the arrivals ended"),
+    Metric(BACKLOG_GROWS, "growing backlog", "flag", "1 if the waiting work grew until the arrivals ended"),
 )
 
 _UTILIZATION: Final = (

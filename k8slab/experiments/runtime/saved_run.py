@@ -15,6 +15,7 @@ from k8slab.analysis.explain.evidence import Evidence
 from k8slab.analysis.explain.reporter import WaitTables
 from k8slab.analysis.jobs.share_curves import ShareCurves
 from k8slab.analysis.methods.clauses import Clause
+from k8slab.analysis.runtime.backlog_growth import BacklogGrowth
 from k8slab.analysis.runtime.frame_mapping import RunFrames
 from k8slab.analysis.runtime.headline import FailedWork
 from k8slab.analysis.runtime.input_summary import InputSummary, RunSettings
@@ -135,6 +136,7 @@ _DECODERS: Final[dict[str, Callable[[Any], Any]]] = {
     "usage_sentences": tuple,
     "usage_settings": tuple,
     "call_summary": lambda saved: CallSummary(**saved),
+    "backlog": lambda saved: BacklogGrowth(**saved),
     "assumptions": tuple,
     "reporter_sentences": tuple,
 }

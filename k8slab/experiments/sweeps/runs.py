@@ -125,6 +125,7 @@ class SweepRuns:
             _random_failures=tuple(sorted(table.random_failures)),
             _random_inputs=tuple(sorted(table.random_inputs)),
             _omitted_workflows=tuple(table.omitted_workflows.tolist() if table.omitted_workflows.any() else ()),
+            _backlogs=tuple(table.backlogs[run] for run in sorted(table.backlogs)),
         )
 
     def _record(self, run: int, outcome: Outcome) -> None:
