@@ -1,11 +1,12 @@
 """The events that custom controllers can watch, read from the state's journal."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 
+from k8slab.application.custom_controllers.node_readiness import ReadinessTracker, held_back_nodes
 from k8slab.application.health.node_changes import is_deleted
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
@@ -27,7 +28,8 @@ WATCHABLE_EVENTS: Final = {
     "node_removed": "NODE_REMOVED",
 }
 _EVENT_OF_TYPE: Final = {event_type: event for event, event_type in WATCHABLE_EVENTS.items()}
-_EVENT_OF_STATE: Final = {NodeState.READY: "node_ready", NodeState.CORDONED: "node_cordoned"}
+# `ReadinessTracker` decides when a node is ready.
+_EVENT_OF_STATE: Final = {NodeState.READY: "", NodeState.CORDONED: "node_cordoned"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +55,25 @@ class ClusterEvent:
 
 
 class EventWatcher:
-    """Collects the watched events from the journal. It stores names, which stay valid after a compaction."""
+    """Collects the watched events from the journal. It stores names, which stay valid after a compaction.
 
-    def __init__(self, state: ClusterStatePort, watches: Collection[str], since: int | None = None) -> None:
+    since, held_back : an earlier version of the state at which to begin, and its `held_back_nodes`
+    """
+
+    # None unless "node_ready" is watched.
+    _readiness: ReadinessTracker | None = None
+
+    def __init__(
+        self, state: ClusterStatePort, watches: Collection[str], since: int | None = None, held_back: Iterable[int] = ()
+    ) -> None:
         self._state = state
         self._watches = frozenset(watches)
         self._types = {WATCHABLE_EVENTS[event] for event in watches}
         if "node_removed" in self._watches:
             self._types.add("NODE_STATE")  # See `_deletions`.
+        if "node_ready" in self._watches:
+            self._types.add("NODE_UPDATED")
+            self._readiness = ReadinessTracker(state, held_back_nodes(state) if since is None else held_back)
         self._is_watched = np.array([event_type in self._types for event_type in EVENT_TYPES])
         self._events: list[ClusterEvent] = []
         self._seen = state.version if since is None else since
@@ -73,8 +86,9 @@ class EventWatcher:
             if self._is_watched[state.record(self._seen).event_type].any():
                 changes = [change for change in state.changes(self._seen) if change.event_type in self._types]
                 deletions = self._deletions(changes)
+                readied = () if self._readiness is None else self._readiness.positions_in(changes)
                 for index, change in enumerate(changes):
-                    self._events += self._events_of(change, is_deletion=index in deletions)
+                    self._events += self._events_of(change, is_deletion=index in deletions, is_readied=index in readied)
             self._seen = state.version
         return bool(self._events)
 
@@ -93,12 +107,14 @@ class EventWatcher:
         last = {int(change.node_rows[0]): i for i, change in enumerate(changes) if change.event_type == "NODE_STATE"}
         return {index for row, index in last.items() if is_deleted(self._state, row)}
 
-    def _events_of(self, change: Change, *, is_deletion: bool) -> Iterator[ClusterEvent]:
+    def _events_of(self, change: Change, *, is_deletion: bool, is_readied: bool) -> Iterator[ClusterEvent]:
         state = self._state
-        kind = _EVENT_OF_TYPE[change.event_type]
+        kind = _EVENT_OF_TYPE.get(change.event_type, "")
         time_s = change.time_ns / SECOND_NS
         if is_deletion:
             kind = "node_removed"
+        elif is_readied:
+            kind = "node_ready"
         elif change.event_type == "NODE_STATE":
             kind = _EVENT_OF_STATE.get(NODE_STATES[change.value], "node_not_ready")
         elif change.event_type == "NODE_REMOVED" and is_deleted(state, int(change.node_rows[0])):
