@@ -1,11 +1,12 @@
 """Notices about input that was skipped, changed or is not modeled."""
 
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Final
+from functools import cached_property, wraps
+from typing import Any, Final
 
 from k8slab._suggestions import caller_level
 from k8slab.errors import InputWarning
@@ -55,6 +56,36 @@ def observed_notices(notices: list[Notice]) -> Iterator[None]:
         yield
     finally:
         _observers.reset(token)
+
+
+class KeepsNotices:
+    """An input that remembers the warnings with which it was made, so that each run that uses it can list them."""
+
+    # As a cached property, it is no part of the hashes in a sweep's journal.
+    @cached_property
+    def __k8slab_notices__(self) -> tuple[Notice, ...]:
+        return ()
+
+
+def keep_notices(item: KeepsNotices, notices: Iterable[Notice]) -> None:
+    """Add notices to those of an input, which may be frozen."""
+    if added := tuple(notices):
+        vars(item)["__k8slab_notices__"] = tuple(dict.fromkeys([*item.__k8slab_notices__, *added]))
+
+
+def keeping_notices[**Arguments, Made](make: Callable[Arguments, Made]) -> Callable[Arguments, Made]:
+    """Decorate an initializer of a `KeepsNotices`, or a function that returns one, so that it keeps the warnings."""
+
+    @wraps(make)
+    def make_and_keep(*args: Arguments.args, **keywords: Arguments.kwargs) -> Made:
+        issued: list[Notice] = []
+        with observed_notices(issued):
+            made = make(*args, **keywords)
+        item: Any = args[0] if made is None else made
+        keep_notices(item, issued)
+        return made
+
+    return make_and_keep
 
 
 @contextmanager

@@ -10,6 +10,7 @@ lazy import pandas as pd
 from k8slab.domain.arrays import Floats
 from k8slab.domain.cluster.api_parsing import describe_type
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import keep_notices
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.pod_autoscaling.recorded_metric import LEAST_RECORDED, RecordedMetric
@@ -25,6 +26,16 @@ type Rate = float | RecordedMetric
 type RateLike = Rate | RecordedLoad | pd.Series | pd.DataFrame | str | os.PathLike[str]
 
 
+class _RateSamples(RecordedLoad):
+    """The reader of a rate. `CallGraph` has no argument `gaps`, so the advice about them differs."""
+
+    _SUBJECT = "The rate of requests"
+    _GAPS_ADVICE = (
+        'To choose, pass as the rate RecordedLoad(series, cpu_per_unit=1, gaps="hold"), or the same with '
+        '"interpolate" or "zero". For a file, use RecordedLoad.from_file.'
+    )
+
+
 def checked_rate(rate: Any, where: str) -> Rate:
     """Read one rate of requests per second. Raises InputError if it is invalid."""
     if isinstance(rate, RecordedMetric):
@@ -37,11 +48,13 @@ def checked_rate(rate: Any, where: str) -> Rate:
     with error_context(where):
         if isinstance(rate, pd.Series):
             is_steps = len(rate) < LEAST_RECORDED and not rate.hasnans
-            rate = RecordedLoad(rate, cpu_per_unit="1", gaps="hold" if is_steps else None)
+            rate = _RateSamples(rate, cpu_per_unit="1", gaps="hold" if is_steps else None)
         elif isinstance(rate, str | os.PathLike | pd.DataFrame) or hasattr(rate, "read"):
-            rate = RecordedLoad.from_file(rate, cpu_per_unit="1")
+            rate = _RateSamples.from_file(rate, cpu_per_unit="1")
         if isinstance(rate, RecordedLoad) and type(rate).at is RecordedLoad.at:
-            return RecordedMetric.of(*rate._requests_per_s(), rate.__k8slab_dates__)
+            samples = RecordedMetric.of(*rate._requests_per_s(), rate.__k8slab_dates__)
+            keep_notices(samples, rate.__k8slab_notices__)
+            return samples
     raise InputError(
         f"{where} is {describe_type(rate)}; expected requests per second, as a number, a pandas Series or a file"
     )

@@ -15,6 +15,7 @@ from k8slab.domain.cluster.api_parsing import expect_list
 from k8slab.domain.cluster.columns import Taint
 from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.dates import Dates, with_attributes
+from k8slab.domain.notices import KeepsNotices, keeping_notices
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.distributions import Duration
@@ -281,7 +282,7 @@ class ListedEvent(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ListedFailures(Fault):
+class ListedFailures(Fault, KeepsNotices):
     """An explicit list of node faults.
 
     Parameters
@@ -331,6 +332,7 @@ class ListedFailures(Fault):
     _KEYS: ClassVar = ("at", "duration", "node", "label", "value", "effect", "amount", "taint")
 
     @classmethod
+    @keeping_notices
     def from_file(
         cls,
         file: TextSource | pd.DataFrame,

@@ -25,7 +25,7 @@ from k8slab.domain.cluster.overcommit import RATIO_NAMES
 from k8slab.domain.cluster.pod_spec import ZONE
 from k8slab.domain.cluster.resources import PODS, column_of
 from k8slab.domain.dates import with_attributes
-from k8slab.domain.notices import READ_AS, Notice, emit_warnings
+from k8slab.domain.notices import READ_AS, Notice, emit_warnings, keep_notices
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import is_frame
 from k8slab.files.documents import parse_toml
@@ -279,6 +279,8 @@ def _read(path: TextSource | pd.DataFrame, region: str | None, *, has_nodes: boo
     if not (is_allocatable or has_nodes):
         types = _as_nodes(types, table)
     emit_warnings(table.notices)
+    for entry in types:  # A node group has a type, and no catalog.
+        keep_notices(entry, table.notices)
     return types, name
 
 

@@ -9,6 +9,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.dates import Dates, Role
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import KeepsNotices, keep_notices
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.workloads.load_readers import first_date_s, samples_of_series
@@ -24,7 +25,7 @@ class HeldValue(float):
 
 
 @dataclass(frozen=True)
-class RecordedMetric:
+class RecordedMetric(KeepsNotices):
     """Samples from time 0 on, each of which holds until the next. `sha256` identifies them in manifests."""
 
     times_ns: Ints = field(repr=False, compare=False)
@@ -42,8 +43,11 @@ class RecordedMetric:
         assert self.__k8slab_dates__ is not None
         offset_ns = self.__k8slab_dates__.offset_ns(start_s)
         if offset_ns > 0:  # The metric has no value until its first sample.
-            return self.of(np.append(0, self.times_ns + offset_ns), np.append(np.nan, self.values))
-        return self.of(*shifted_samples(self.times_ns, self.values, offset_ns))
+            shifted = self.of(np.append(0, self.times_ns + offset_ns), np.append(np.nan, self.values))
+        else:
+            shifted = self.of(*shifted_samples(self.times_ns, self.values, offset_ns))
+        keep_notices(shifted, self.__k8slab_notices__)
+        return shifted
 
     def __call__(self, now_ns: int) -> float | None:
         value = self.values[max(int(np.searchsorted(self.times_ns, now_ns, side="right")) - 1, 0)]
