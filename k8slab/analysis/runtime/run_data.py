@@ -58,6 +58,8 @@ class RunData:
     usage_settings: tuple[str, ...] = ()
     call_summary: CallSummary | None = None
     backlog: BacklogGrowth | None = None
+    # The result of `suspicions_since`. Without a warm-up it is empty, because the frame `detectors` has these counts.
+    suspicions_after_warmup: Mapping[str, Mapping[str, int]] = frozendict()
 
     # What custom reporters add to the report, the methods paragraph and the text.
     custom_sections: Sequence[Mapping[str, Any]] = ()

@@ -20,7 +20,7 @@ def scaling_sentence(run: RunRecord, *, has_autoscalers: bool) -> str:
     actions = []
     for name, describe in ("scaling", _replicas), ("right_sizing", _requests), ("node_scaling", _nodes):
         if run.built_in_metrics[f"{name}_told"][0]:
-            events = run.built_frames[name]
+            events = run._window.rows(run.built_frames[name], "time_ns")
             actions += describe(events[~events["autoscaler"].isin(_OTHER_ACTORS)])
     if has_autoscalers:
         return f"Autoscaling {joined(actions or ['took no action'])}."

@@ -19,6 +19,9 @@ def start_delays(run: RunRecord, ax: Axes | None = None) -> Axes:
     items = needed_items(run.built_frames)
     if items is None or items.empty:
         raise InputError("nothing to plot: no pod fetched or reused an item. Pass Simulation(start_delays=...)")
+    items = run._window.rows(items, "bound_s")
+    if items.empty:
+        raise InputError("nothing to plot: no pod fetched or reused an item after the warm-up")
     # The wait for one kind of item begins when the pod has those of the previous kind.
     start = ["pod", "node", "bound_s"]
     ends_s = items.groupby([*start, "kind"], sort=False)["ready_s"].max()

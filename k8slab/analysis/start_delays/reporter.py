@@ -45,7 +45,7 @@ class StartDelayReporter(Reporter):
         return start_delay_metrics(run)
 
     def sections(self, run: RunRecord) -> list[Section]:
-        if (items := needed_items(run.built_frames)) is None or items.empty:
+        if (items := needed_items(run.built_frames)) is None or run._window.rows(items, "bound_s").empty:
             return []
         text = "The time from a pod's binding to its start. Wait times end at the binding, and do not include it."
         return [Section("Start delays", text, {DELAY_PLOT: partial(start_delays, run)})]

@@ -108,7 +108,8 @@ class RunExplanations(RunRecord):
 
         Notes
         -----
-        The waits of jobs add up to `total_wait_s` in ``frames.jobs``, without rejected jobs. The waits of pods add up
+        As in the metrics, the pods and jobs that arrived during a warm-up are left out. The waits of the other
+        jobs add up to `total_wait_s` in ``frames.jobs``, without rejected jobs. Those of the other pods add up
         to `pending_s` in ``frames.pods``. For an estimate, the total wait is cut into `samples` equal parts, and one
         seeded random moment of each part is checked. `margin_percent` is the half-width of a 95 % interval. The total
         is always exact.
@@ -138,6 +139,8 @@ class RunExplanations(RunRecord):
 
     def longest_waits(self, kind: str | None = None) -> pd.DataFrame:
         """Return the ten pods or jobs with the longest total wait, and the main cause of each.
+
+        Those that arrived during a warm-up are left out.
 
         Parameters
         ----------

@@ -153,7 +153,8 @@ def _waits(run: RunRecord) -> list[dict[str, Any]]:
     if not run.metrics["pending_max"][0] > 0:
         return []
     if run.wait_tables is None:
-        longest = run.built_frames.pods.query("pending_s > 0").nlargest(_MAX_PODS_LISTED, "pending_s")
+        pods = run._window.rows(run.built_frames.pods, "arrived_s")
+        longest = pods.query("pending_s > 0").nlargest(_MAX_PODS_LISTED, "pending_s")
         longest = longest[["pod", "pending_s"]].set_axis(["name", "wait_s"], axis="columns")
         return [longest_section(longest_table(longest.assign(cause="not saved"), None, "pod"))]
     causes, longest = run.wait_tables
@@ -174,6 +175,6 @@ def _inputs(run: RunRecord, manifest: dict[str, Any]) -> dict[str, Any]:
 
 
 def _event_counts(run: RunRecord, controller: str) -> str:
-    events = run.built_frames.events
+    events = run._window.rows(run.built_frames.events, "time_ns")
     counts = events.loc[events["controller"] == controller, "event"].value_counts().sort_index()
     return ", ".join(f"{count:,} {event}" for event, count in counts.items()) or "none"
