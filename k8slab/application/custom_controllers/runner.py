@@ -25,12 +25,14 @@ class ControllerRunner:
     format_time  : formats a time in ns for error messages
     check_timing : after a call that has read a metric and then scaled, moved or resized, takes the workloads that it
                    has scaled and the pods whose metrics it has read
+    offset_ns    : once the controller has read a metric, its periodic calls come this long after the multiples
+                   of the period
     """
 
     rank: int = Rank.AUTOSCALING
     # A decorator for the controller's `reconcile`.
     wrap: Callable[[Callable[..., object]], Callable[..., object]] | None = None
-    # The shift that `shift_calls` has asked for, until it is applied.
+    # The shift that `offset_ns` or `shift_calls` has asked for, until it is applied.
     _phase_ns: int | None = None
     _check_timing: Callable[[list[int], Ints], None] | None = None
 
@@ -43,6 +45,7 @@ class ControllerRunner:
         start_ns: int,
         format_time: Callable[[int], str],
         check_timing: Callable[[list[int], Ints], None] | None = None,
+        offset_ns: int = 0,
     ) -> None:
         self.name = settings.name
         self.watches_pods = not _FAST_FORWARDED.isdisjoint(settings.watches)
@@ -56,6 +59,7 @@ class ControllerRunner:
         self._check_timing = check_timing
         period_ns = settings.period_ns
         self._ticks = None if period_ns is None else Ticks(period_ns, start_ns + period_ns)
+        self._phase_ns = offset_ns % period_ns if period_ns and offset_ns else None
         self._has_watches = bool(settings.watches)
         self._resync = False
 

@@ -23,7 +23,7 @@ from k8slab.simulation.workloads.imported_templates import imported_workloads
 from k8slab.units import duration_ns
 lazy from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
 lazy from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
-lazy from k8slab.simulation.pod_autoscaling.call_timing import check_metric_timing
+lazy from k8slab.simulation.pod_autoscaling.call_timing import call_offset_ns, check_metric_timing
 lazy from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric, ThresholdAutoscaler
 
 
@@ -162,6 +162,7 @@ def build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, na
         world.sink,
         [scaler.config() for scaler in autoscalers],
         period_ns=period_ns,
+        start_ns=call_offset_ns(world, autoscalers[0]),
         on_sync=record.record_threshold,
         on_rollback=record.roll_back,
         name=name,

@@ -157,9 +157,9 @@ def test_controller_reads_the_last_step_of_the_frames(name):
     rows = run.frames.end_to_end if name is None else run.frames.service_calls.query("workload == 'db'")
     rows = rows.query("end_s == 30")
     assert seen[10] is None
-    assert (seen[40].start_s, seen[40].end_s, seen[40].in_flight) == (15, 30, rows["in_flight"].sum())
-    assert seen[40].requests_per_s == rows["requests"].sum() / 15
-    assert [seen[40].percentile_ms(50), seen[40].p99_ms] == pytest.approx([2, 200] if name else [4, 202])
+    assert (seen[37].start_s, seen[37].end_s, seen[37].in_flight) == (15, 30, rows["in_flight"].sum())
+    assert seen[37].requests_per_s == rows["requests"].sum() / 15
+    assert [seen[37].percentile_ms(50), seen[37].p99_ms] == pytest.approx([2, 200] if name else [4, 202])
 
 
 def test_reading_end_to_end_needs_a_graph_and_the_reporter_estimates_calls_in_flight():
