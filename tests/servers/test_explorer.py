@@ -479,3 +479,47 @@ def test_workflows_are_named_colored_and_found(page, show):
         page.fill("#search", task)
         expect(page.locator(".selected h3")).to_have_text(task)
         assert ("Main cause" in page.locator(".selected").inner_text()) == has_cause
+
+
+def test_start_delays_count_for_the_longest_wait_and_the_total(page, show):
+    # y waits 20 s for the node, and no more. z waits 5 s for the node, and then 30 s for its image.
+    pods = start_delays.pods("xyz", cpu=4, image=["small", "small", "large"], submit_s=[0, 0, 25])
+    show(start_delays.simulate(pods).explore())
+    page.click("#longest")
+    expect(page.locator(".selected h3")).to_have_text("z")
+    expect(page.locator(".selected")).to_contain_text("Total wait35sOf which start delay30s")
+    assert 30 < drawn(page, "view.cursor") < 60
+
+    show(start_delays.simulate(start_delays.pods("x", image="small")).explore())  # No pod is ever pending.
+    page.click("#longest")
+    expect(page.locator(".selected")).to_contain_text("Total wait10s")
+
+
+def test_grid_lines_follow_the_ticks(page, show):
+    show(small_run().explore())
+    painted = """(() => {
+        const grid = Bokeh.index.get_one(view.panels[0].lanes.grid);
+        const { canvas, ctx } = grid.layer;
+        const row = ctx.getImageData(0, canvas.height / 2, canvas.width, 1).data;
+        const isPainted = (x) => [x - 1, x, x + 1].some((near) => row[4 * near + 3] > 0);
+        return view.ticker.ticks.map((at) => isPainted(Math.round(view.scale.pixel(at))));
+    })()"""
+    page.click("#longest")
+    page.wait_for_function("() => view.ticker.ticks.at(-1) < 1800")
+    page.keyboard.press("Escape")
+    page.keyboard.press("0")
+    page.wait_for_function("() => view.ticker.ticks.at(-1) === 3600")
+    page.wait_for_timeout(1000)  # The rows are sorted again after a delay.
+    assert drawn(page, painted) == [True] * 6
+
+
+def test_saved_page_tells_users_of_jupyter_lab_to_trust_it(page, tmp_path):
+    small_run().explore().to_html(tmp_path / "explorer.html")
+    with jupyter_lab(tmp_path) as url:
+        page.goto(url.format("explorer.html"))
+        frame = page.frame_locator(".jp-HTMLViewer iframe")
+        expect(frame.locator("b", has_text="Trust HTML")).to_be_visible()
+        page.get_by_text("Trust HTML").click()
+        expect(frame.locator("#status")).to_have_text("")
+        expect(frame.locator("#longest")).to_be_visible()
+        expect(frame.locator("b", has_text="Trust HTML")).to_have_count(0)

@@ -51,12 +51,20 @@ def _changes(timeline: Timeline) -> pd.DataFrame:
     endings = np.where(stays["ended_by"] == "resized", "was resized on ", "left ").astype(object)
     joins = pd.DataFrame({"at": nodes["start"], "subject": nodes["name"], "text": "joined", "is_pod": False})
     bindings = pd.DataFrame({"at": stays["start"], "subject": pods, "text": "was bound to " + hosts, "is_pod": True})
+    delays = timeline.delays
+    delayed = timeline.pods["name"].to_numpy(object)[delays["pod"]]
+    awaited = delays["awaited"].to_numpy(object)
+    delay_starts = pd.DataFrame(
+        {"at": delays["start"], "subject": delayed, "text": "began to wait for " + awaited, "is_pod": True}
+    )
     parts = [
         pd.DataFrame({"at": events["at"], "subject": places, "text": events["text"], "is_pod": False}),
         joins,
+        delay_starts.assign(at=delays["end"], text="stopped waiting for " + awaited)[delays["end"] < timeline.end],
         bindings.assign(at=stays["end"], text=endings + hosts)[stays["ended_by"] != "running"],
         joins.assign(at=nodes["end"], text="was removed")[nodes["end"] < timeline.end],
         bindings,
+        delay_starts,
     ]
     changes = pd.concat(parts, ignore_index=True).astype({"subject": object, "text": object})
     return changes.assign(order=changes.index)

@@ -5,6 +5,9 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab import simulation as sim
+from k8slab.analysis.explorer.first_difference import first_difference
+from k8slab.analysis.explorer.run_timeline import run_timeline
 from k8slab.analysis.runtime.pod_jobs import job_rows
 from k8slab.analysis.start_delays.intervals import job_delays, stay_delays
 from tests.support.explorer import page_data, small_run, workflow_replay
@@ -67,3 +70,21 @@ def test_equal_runs_and_a_single_run_have_no_difference():
     same = run.counterfactual(policy=k8slab.policy("first-fit").renamed("same"), seeds=1, progress=False)
     assert page_data(same.explore())["difference"] is None
     assert page_data(run.explore())["difference"] is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("speeds", "expected"),
+    [
+        (("100M", "50M"), (10, "web-0", ["web-0 stopped waiting for the image small", ""])),
+        ((None, "50M"), (0, "web-0", ["", "web-0 began to wait for the image small"])),
+        (("50M", "50M"), None),
+    ],
+)
+def test_runs_with_other_pulls_differ_when_a_pod_waits_in_only_one(speeds, expected):
+    timelines = []
+    for speed in speeds:
+        pulls = speed and sim.ImagePulls({"small": "1G"}, bytes_per_second=speed)
+        run = start_delays.simulate(start_delays.service(), pulls, until=60, start_ready=False)
+        timelines.append(run_timeline(run))
+    assert first_difference(timelines) == expected

@@ -66,7 +66,7 @@ function watchTheme(listener) {
 function waitColoring() {
   return {
     legend: WAIT_CLASSES,
-    color: (pods, pod) => WAIT_CLASSES.find(({ below }) => pods.wait[pod] + (pods.delay?.[pod] ?? 0) < below).color,
+    color: (pods, pod) => WAIT_CLASSES.find(({ below }) => totalWait(pods, pod) < below).color,
   };
 }
 

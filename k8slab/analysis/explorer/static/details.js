@@ -66,8 +66,8 @@ function podFacts(view, { pods }, pod) {
     ["Namespace", pods.namespace[pod]],
     ["Tenant", pods.tenant[pod] === pods.namespace[pod] ? "" : pods.tenant[pod]],
     ...requests,
-    ["Total wait", view.hasTime ? formatDuration(pods.wait[pod]) : ""],
-    ["Total start delay", pods.delay?.[pod] ? formatDuration(pods.delay[pod]) : ""],
+    ["Total wait", view.hasTime ? formatDuration(totalWait(pods, pod)) : ""],
+    ["Of which start delay", pods.delay?.[pod] ? formatDuration(pods.delay[pod]) : ""],
   ];
 }
 
@@ -142,7 +142,8 @@ function podCauses(view, variant, pod) {
   const { longest, samples } = variant.causes;
   const row = variant.longestRowOf(pod);
   if (row >= 0) {
-    const cause = element("p", "", "Main cause: ", causeEntry(view.causes.get(longest.cause[row])));
+    const label = variant.pods.delay?.[pod] ? "Main cause while pending: " : "Main cause: ";
+    const cause = element("p", "", label, causeEntry(view.causes.get(longest.cause[row])));
     return [cause, ...evidenceDetails(longest, row)];
   }
   if (!view.hasTime || variant.waitsOfPod[pod].length === 0) return [];

@@ -35,6 +35,8 @@ class Lanes {
     const isThin = bands.length * MIN_LABEL_PIXELS > this.panel.height;
     this.showsPods = obstacle === null;
     this.grid.grid_line_color = this.view.theme.ink;
+    // The grid has a canvas of its own, which Bokeh does not paint again when only the ticks change.
+    this.grid.change.emit();
     for (const rows of this.panel.visible(layout.headings)) {
       this.background.box(this.view.scale, { top: rows.top, bottom: rows.top + 1 }, this.view.theme.rule);
     }

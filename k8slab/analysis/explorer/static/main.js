@@ -107,7 +107,8 @@ class View {
     byId("color").querySelector("[value=workflow]").hidden = !this.variants[0].pods.workflow.some(Boolean);
     byId("group").value = this.isComparison ? "" : (["zone", "group"].find(hasFewGroups) ?? "");
     byId("color").querySelector("[value=wait]").disabled = !this.hasTime;
-    byId("longest").hidden = !this.hasTime || this.variants.every(({ waits }) => waits.pod.length === 0);
+    const hasWaits = this.hasDelays || this.variants.some(({ waits }) => waits.pod.length > 0);
+    byId("longest").hidden = !this.hasTime || !hasWaits;
     byId("color").disabled = this.variants.every(({ aggregated }) => aggregated);
     byId("fullscreen").hidden = !document.fullscreenEnabled;
     on("resource", "change", () => {
@@ -196,7 +197,7 @@ class View {
     if (!this.isComparison) return;
     const { difference, window: { start, end } } = this;
     const describe = (position) => {
-      if (difference === null) return "The runs do not differ in their bindings, nodes or events.";
+      if (difference === null) return "The runs do not differ in their bindings, start delays, nodes or events.";
       const other = difference.texts.findIndex(Boolean);
       const event = difference.texts[position] || `under ${this.variants[other].name}, but not here, ${difference.texts[other]}`;
       return `First difference at ${this.axis.position(difference.at)}: ${event}`;
@@ -427,10 +428,13 @@ class View {
     this.showWaits(panel, pod);
   }
 
-  /** Select a pod and show all its waits, with the cursor in the longest. */
+  /** Select a pod and show all its waits and start delays, with the cursor in the longest. */
   showWaits(panel, pod) {
-    const { waits, waitsOfPod } = panel.variant;
-    const intervals = waitsOfPod[pod].map((row) => intervalOf(waits, row));
+    const { waits, waitsOfPod, delays, delaysOfPod } = panel.variant;
+    const intervals = [
+      ...waitsOfPod[pod].map((row) => intervalOf(waits, row)),
+      ...delaysOfPod[pod].map((row) => intervalOf(delays, row)),
+    ];
     this.select(panel, pod);
     // A job may have waited before its pod existed, or outside the window.
     if (intervals.length === 0) return this.showInterval(panel.variant.lifetime(pod));

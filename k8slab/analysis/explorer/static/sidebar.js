@@ -48,6 +48,7 @@ function totalsInView(view, variant) {
   const shares = totals.wait > 0 && variant.hasCauses ? causeShares(view, variant, scale) : [];
   shares.sort((first, second) => second.share - first.share);
   const share = totals.capacity > 0 ? formatPercent(totals.requested / totals.capacity) : "";
+  const waitLabel = view.hasDelays ? "Total wait for nodes" : "Total wait of pods";
   return [
     heading(`In view: ${briefDuration(scale.end - scale.start)}`),
     facts([
@@ -55,7 +56,7 @@ function totalsInView(view, variant) {
       ["Cost", totals.cost === null ? "" : formatNumber(totals.cost)],
       [`${view.resources[resource].name} requested`, share],
       ["Pod hours", exact(hours(totals.podTime))],
-      ["Total wait of pods", exact(briefDuration(totals.wait)) || (shares.length > 0 ? "by cause:" : "")],
+      [waitLabel, exact(briefDuration(totals.wait)) || (shares.length > 0 ? "by cause:" : "")],
       ...shareFacts(variant, shares),
       ["Total start delay", variant.delays.pod.length > 0 ? briefDuration(totals.delay) : ""],
     ]),
@@ -86,7 +87,7 @@ function longestWaitList(view, panel) {
     element("p", "", causeEntry(view.causes.get(cause))),
     ...rows.filter((row) => longest.cause[row] === cause).map(item),
   ]);
-  return [heading(`Longest waits of ${kind}s`), ...groups];
+  return [heading(`Longest waits of ${kind}s${view.hasDelays ? " for a node" : ""}`), ...groups];
 }
 
 function pendingList(view, panel) {

@@ -43,6 +43,11 @@ function overlaps(table, row, range) {
   return table.start[row] <= range.end && table.end[row] >= range.start;
 }
 
+/** Return the time for which a pod was pending, plus its start delays. */
+function totalWait(pods, pod) {
+  return pods.wait[pod] + (pods.delay?.[pod] ?? 0);
+}
+
 class Variant {
   constructor(data) {
     Object.assign(this, data);
@@ -113,13 +118,18 @@ class Variant {
     return this.causes.longest.pod.findIndex((other) => other >= 0 && unit[other] === unit[pod]);
   }
 
-  /** Return the `pod` and the total `wait` of the first of the listed waits that has a pod, or else of any pod. */
+  /** Return the `pod` with the longest total `wait`. One that arrived in the warm-up counts only if no other waited. */
   longestWait() {
     const { longest } = this.causes;
-    const row = longest.pod.findIndex((pod) => pod >= 0);
-    if (row >= 0) return { pod: longest.pod[row], wait: longest.wait[row] };
-    const totals = this.waits.pod.map((pod) => ({ pod, wait: this.pods.wait[pod] }));
-    return totals.reduce((first, second) => (second.wait > first.wait ? second : first), { pod: null, wait: -1 });
+    // A listed job may have waited before its pod existed. The list leaves out start delays.
+    const listed = longest.pod.flatMap((pod, row) =>
+      pod < 0 ? [] : [{ pod, wait: longest.wait[row] + (this.pods.delay?.[pod] ?? 0) }],
+    );
+    const pods = new Set(listed.length > 0 ? this.delays.pod : this.waits.pod.concat(this.delays.pod));
+    const totals = [...pods].map((pod) => ({ pod, wait: totalWait(this.pods, pod) }));
+    const measured = listed.concat(totals.filter(({ pod }) => this.lifetime(pod).start >= this.warmup));
+    const longer = (first, second) => (second.wait > first.wait ? second : first);
+    return (measured.length > 0 ? measured : totals).reduce(longer, { pod: null, wait: -1 });
   }
 
   /** Return the rows of the start delays that begin during a stay, in order of time. */
