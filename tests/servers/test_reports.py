@@ -22,7 +22,7 @@ def test_first_screen_of_a_what_if_has_the_verdict_and_the_remedy(tmp_path):
             expect(page.locator(".verdict")).to_be_in_viewport(ratio=1)
             expect(page.locator(".headline")).to_contain_text(answer.verdict.capitalize())
             color, size = page.locator(".headline").evaluate(STYLE)
-            assert size > page.locator(".verdict + p").evaluate(STYLE)[1]
+            assert size > page.locator("body").evaluate(STYLE)[1]
             colors.add(color)
         remedy = answer.findings.query("fails")["remedy"].iloc[0]
         expect(page.locator(".verdict")).to_contain_text(f"Remedy: {remedy}")

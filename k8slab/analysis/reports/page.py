@@ -70,15 +70,17 @@ class Cell:
 class Verdict(NamedTuple):
     """The box at the top of a what-if report.
 
-    kind     : "safe", "unsafe" or "not evaluated", which selects the color and the symbol
+    kind     : "safe", "outage", "unsafe" or "not evaluated", which selects the color and the symbol
     remedies : pairs of a problem and its remedy
     omitted  : the number of further problems, which the section Findings has
+    next_step : what the reader has to decide or do
     """
 
     kind: str
     headline: str
     remedies: Sequence[tuple[str, str]] = ()
     omitted: int = 0
+    next_step: str = ""
 
 
 def report_page(
@@ -104,7 +106,7 @@ def report_page(
     lead, facts : the first figure, and the names and values below it
     methods     : the methods paragraph. With it, no part repeats a caveat of the answer or of the notices
     version     : the release that made the result, unless there is a `manifest`
-    plot_call   : the call that draws the figure for a paper, if `load` can open the result
+    plot_call   : the call that draws the first figure again for a paper, if `load` can open the result
     verdict, scope, points : a box above the answer, a note below it, and a list after that
     names       : the user's names, which get no typographic symbols
     """
@@ -120,7 +122,7 @@ def report_page(
     return template("report.html").render(
         kind=kind,
         title=title,
-        answer=answer,
+        answer=answer if verdict is None else without_repeats(answer, verdict.headline),
         sections=[*notice_sections(texts), *sections, *folded(last)],
         lead=lead,
         facts=facts,

@@ -17,13 +17,13 @@ lazy from k8slab.operations.what_if.output.text import FindingGroup, Section, fi
 _MAX_ROWS: Final = 30
 _MAX_CAUSES: Final = 10
 _MAX_WORKLOADS: Final = 8
-_VERDICT_STYLES: Final = {"safe": "bold", "unsafe": "bold red", "not evaluated": "bold yellow"}
+_VERDICT_STYLES: Final = {"safe": "bold", "outage": "bold yellow", "unsafe": "bold red", "not evaluated": "bold yellow"}
 
 
 def print_answer(answer: Answer, *, verbose: bool) -> None:
     """Print the verdict, the findings and the notices. The tables of details need `verbose`."""
     console = Console(soft_wrap=True)
-    console.print(plain(answer.headline), style=_VERDICT_STYLES[answer.verdict])
+    console.print(plain(answer.headline), style=_VERDICT_STYLES[answer._shown_verdict or answer.verdict])
     if answer.scope:
         console.print(plain(answer.scope))
     console.print(plain(f"Question: {answer.question}"), style="dim")

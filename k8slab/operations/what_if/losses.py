@@ -10,6 +10,7 @@ import pandas as pd
 from k8slab._results import built, users_copies
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.answers import NOT_EVALUATED, SAFE, UNSAFE, Answer, ChangeAnswer
+from k8slab.operations.what_if.findings.kinds import OUTAGE
 from k8slab.operations.what_if.findings.table import Finding, as_frame
 from k8slab.units import counted, joined
 
@@ -69,7 +70,7 @@ class LossAnswer(Answer):
 
     @property
     def _shown_verdict(self) -> str:
-        return self.verdict
+        return OUTAGE if self.ok and self.built_losses["outages"].any() else self.verdict
 
     @property
     def headline(self) -> str:

@@ -111,6 +111,23 @@ def test_safe_drain_names_its_outage_once_and_the_workload_that_loses_data():
     assert re.findall(r"default/[\w-]+", " ".join(answer._answer_notes)) == ["default/cache"]
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+@pytest.mark.parametrize("ask", [lambda cluster: cluster.drain("a"), lambda cluster: cluster.lose_any("node")])
+@pytest.mark.parametrize(("nodes", "kind"), [("a", "outage"), ("ab", "safe")])
+def test_outage_of_a_safe_change_is_amber_with_a_next_step_and_is_said_once(ask, nodes, kind, tmp_path):
+    answer = ask(cluster_of(node("b"), *running("Deployment", "web", nodes)))
+    assert answer.verdict == "safe"
+    page = answer.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
+    box, below = re.search(rf'<div class="verdict {kind}">(.*?)</div>(.*?)</header>', page, re.DOTALL).groups()
+    for view in box, answer._repr_html_():
+        assert ("--fail-on default,outage" in view) is (kind == "outage")
+    assert ("#d39a1e" in answer._repr_html_()) is (kind == "outage")
+    prose = " ".join(re.findall(r'<p class="answer">(.*?)</p>', below, re.DOTALL))
+    assert not [sentence for sentence in answer.headline.split(". ") if sentence in prose]
+    assert "outage" not in prose
+
+
 @pytest.mark.parametrize(("minimum", "numbers"), [(3, ["3", "2"]), (4, ["4", "3"])])
 def test_gang_states_its_minimum_and_how_many_pods_fit_or_exist(minimum, numbers):
     pods = [live_pod(name, None, labels={GANG: "train", MIN_COUNT_LABEL: str(minimum)}) for name in "pqr"]

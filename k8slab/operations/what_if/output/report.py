@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import pandas as pd
 
+from k8slab.analysis.reports.cautions import without_repeats
 from k8slab.analysis.reports.page import (
     Cell,
     Section,
@@ -17,6 +18,7 @@ from k8slab.analysis.reports.page import (
     section,
     template,
 )
+from k8slab.operations.what_if.findings.kinds import OUTAGE
 from k8slab.operations.what_if.output import text
 from k8slab.units import shortened
 lazy from k8slab.operations.what_if.answers import Answer
@@ -67,7 +69,7 @@ def render(answer: Answer) -> str:
     return report_page(
         "what-if",
         answer.question,
-        answer.text,
+        without_repeats(answer.text, " ".join(answer._reworded_in_headline)),
         sections,
         lead=lead,
         facts=facts,
@@ -78,14 +80,25 @@ def render(answer: Answer) -> str:
 
 
 def verdict_box(answer: Answer, findings: Sequence[text.FindingGroup]) -> Verdict | None:
-    """Return the verdict, with the remedies of the first failing findings."""
+    """Return the verdict, with the remedies of the first failing findings, or of the outages of a safe change."""
     if not (kind := answer._shown_verdict):
         return None
-    failing = [group for group in findings if group.fails and group.remedy]
-    remedies = [(_first_line(group.lines), group.remedy) for group in failing[:_MAX_REMEDIES]]
+    problems = text.finding_groups(answer, OUTAGE) if kind == OUTAGE else [group for group in findings if group.fails]
+    remedied = [group for group in problems if group.remedy]
+    remedies = [(_first_line(group.lines), group.remedy) for group in remedied[:_MAX_REMEDIES]]
     if answer.accept_to_pass:
         remedies.append((str(answer.unevaluated[0]), _accept_advice(answer)))
-    return Verdict(kind, answer.headline, remedies, omitted=len(failing[_MAX_REMEDIES:]))
+    return Verdict(kind, answer.headline, remedies, omitted=len(remedied[_MAX_REMEDIES:]), next_step=_next_step(answer))
+
+
+def _next_step(answer: Answer) -> str:
+    """Say what to do about the outage of a safe change; empty for other verdicts."""
+    if answer._shown_verdict != OUTAGE:
+        return ""
+    return (
+        "Decide whether you can accept the outage. If not, let it fail the check: add --fail-on default,outage, "
+        'or pass fail_on="default,outage" in Python.'
+    )
 
 
 def _first_line(lines: Sequence[str]) -> str:
@@ -125,6 +138,7 @@ def notebook_view(answer: Answer) -> str:
     return template("what_if_view.html").render(
         question=answer.question,
         headline=answer.headline,
+        next_step=_next_step(answer),
         shown=_MAX_NOTEBOOK_CAUSES,
         **page_content(answer, _MAX_NOTEBOOK_ROWS),
     )

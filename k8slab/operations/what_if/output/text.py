@@ -60,8 +60,8 @@ class Section(NamedTuple):
         return self._replace(groups=[Group(group.reason, group.rows[:share]) for group in self.groups[:limit]])
 
 
-def finding_groups(answer: Answer) -> list[FindingGroup]:
-    """Return the findings of an answer, the failing ones first."""
+def finding_groups(answer: Answer, only: str = "") -> list[FindingGroup]:
+    """Return the findings of an answer, or `only` those of one kind, with the failing ones first."""
     tables = answer.tables
     if "findings" not in tables:
         return []
@@ -69,6 +69,8 @@ def finding_groups(answer: Answer) -> list[FindingGroup]:
     readiness = {row["workload"]: row for row in workloads if row.get("ready_before")}
     groups: dict[tuple[bool, str, str], list[str]] = {}
     for row in tables["findings"].to_dict("records"):
+        if only and row["finding"] != only:
+            continue
         kind = answer.finding_kinds[row["finding"]]
         line = _finding_line(row, kind.wording)
         if counts := readiness.get(row["workload"]):
