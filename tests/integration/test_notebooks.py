@@ -2,6 +2,7 @@
 
 import re
 import sys
+import textwrap
 from pathlib import Path
 from typing import Any
 
@@ -65,6 +66,7 @@ def test_notebook_is_committed_executed(path: Path) -> None:
     assert [cell.execution_count for cell in cells] == list(range(1, len(cells) + 1)), "restart and run all cells"
     outputs = _outputs(cells)
     assert not [o for o in outputs if o.output_type == "error" or o.get("name") == "stderr"]
+    assert not [output for output in outputs if output.get("data") == {}]
     assert any("image/png" in output.get("data", {}) for output in outputs), "the notebook has no plot"
 
 
@@ -129,3 +131,26 @@ def test_notebook_shows_a_returned_figure_once(tmp_path: Path) -> None:
     notebook.cells[1].source = create
     nbclient.NotebookClient(notebook, timeout=300, resources={"metadata": {"path": str(tmp_path)}}).execute()
     assert [sum("image/png" in output.get("data", {}) for output in cell.outputs) for cell in notebook.cells] == [1, 1]
+
+
+@pytest.mark.long
+def test_progress_leaves_no_empty_output_and_no_plot_prints_its_axes(tmp_path: Path) -> None:
+    readme = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+    example = next(source for source in readme if ".plot" in source)
+    notebook = _read(NOTEBOOKS[0])
+    notebook.cells = _code_cells(NOTEBOOKS[0])[:2]
+    notebook.cells[0].source = textwrap.dedent("""
+        from k8slab.experiments import progress
+        progress.SHOW_DELAY_S = 0
+        print("before")
+        with progress.progress_bar("counting", 2) as bar:
+            bar.announce_compilation()
+            bar.advance()
+    """)
+    notebook.cells[1].source = example
+    nbclient.NotebookClient(notebook, timeout=600, resources={"metadata": {"path": str(tmp_path)}}).execute()
+    before, notice, line = notebook.cells[0].outputs
+    assert before.text == "before\n"
+    assert "compiling" in notice.data["text/plain"]
+    assert re.fullmatch(r"counting: \d+ s", line.data["text/plain"])
+    assert "execute_result" not in [output.output_type for output in notebook.cells[1].outputs]
