@@ -54,10 +54,12 @@ def page(
     sections: list[Section],
     notices: Sequence[object] = (),
     methods: str = "",
+    overview_call: str = "plot()",
 ) -> str:
     """Return a self-contained HTML report: the result's text, a figure, the table of its question, and `sections`.
 
     overview : the first figure; by default that of the means. The figure of a stated question precedes it
+    overview_call : the call that draws `overview`
     """
     manifest = result.manifest()
     study = result._study()
@@ -83,7 +85,7 @@ def page(
         notices=notices,
         methods=methods or result.methods(),
         manifest=manifest,
-        plot_call="plot()",
+        plot_call=overview_call if overview and lead is overview else "plot()",
         names=result._users_names,
     )
 

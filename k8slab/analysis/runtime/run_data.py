@@ -65,3 +65,5 @@ class RunData:
     custom_sections: Sequence[Mapping[str, Any]] = ()
     assumptions: tuple[str, ...] = ()
     reporter_sentences: tuple[str, ...] = ()
+    # The goal of each `ResponseTime` by its name, for its plot.
+    response_goals_ms: Mapping[str, float] = frozendict()

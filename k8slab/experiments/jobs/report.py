@@ -99,7 +99,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     title = f"{title_names(list(comparison.runs), 'queue policies')} on {source.partition(',')[0]}"
     # The note of the section "Intervals" has the warning about unreliable intervals.
     notices = [notice for notice in comparison.notices if notice.code != "unreliable-interval"]
-    return page(comparison, title, lead, facts, [*sections, *folded(details)], notices)
+    return page(comparison, title, lead, facts, [*sections, *folded(details)], notices, overview_call="plot.cdf()")
 
 
 def _result_sections(comparison: QueueComparison) -> list[dict[str, Any]]:

@@ -63,7 +63,7 @@ def render(result: Backtest) -> str:
         sections.append(section("Metrics of reporters", figures=figures))
     sections += differences_sections(result, metrics)
     title = f"Backtest of {title_names(result.names, 'autoscalers')}"
-    return page(result, title, lead, facts, sections, manifest.get("notices", ()))
+    return page(result, title, lead, facts, sections, manifest.get("notices", ()), overview_call="plot.pareto()")
 
 
 def _timeline_figures(result: Backtest) -> list[dict[str, str]]:

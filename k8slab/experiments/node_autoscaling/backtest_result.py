@@ -205,7 +205,14 @@ class Backtest(TakesAddedColumns):
 
     @property
     def plot(self) -> BacktestPlots:
-        """The plots of this backtest, as in ``backtest.plot.pareto()``."""
+        """The plots of the backtest, as in ``result.plot.pareto()``.
+
+        - `pareto`: two metrics against each other, such as cost and waits
+        - `timeline`: the replicas or nodes of each autoscaler over time
+        - `elasticity`: the elasticity metrics of each autoscaler
+        - `means`: one metric for each variant, with its interval
+        - `differences`: the paired differences from the baseline
+        """
         return BacktestPlots(self)
 
     @property

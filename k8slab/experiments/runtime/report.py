@@ -48,9 +48,11 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
     if against is not None and against.leading_metrics:
         sections.insert(0, pods)
         lead = means_figure(against, against.leading_metrics[0])
+        plot_call = "plot.timeline()"  # The folder has only the run, and this is its first figure.
     else:
         lead = _take_figure(leading_picture(run, RunPlots(run)), [pods, *sections, *details])
         details = [pods, *details] if pods["figures"] else details
+        plot_call = "plot()"
     subject = run._settings.policy if against is None else " against ".join(reversed(against.names))
     return report_page(
         "simulation",
@@ -63,7 +65,7 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
         facts=_facts(run),
         notices=run.notices if against is None else [*against.notices, *against.caveats()],
         manifest=manifest,
-        plot_call="plot()",
+        plot_call=plot_call,
     )
 
 

@@ -207,7 +207,7 @@ class Elections(Reported, SuggestsNames):
 
     @property
     def plot(self) -> DistributionPlots:
-        """The plots of this result. `plot()` draws the distribution of the election time."""
+        """The plots of this result. `plot()` and its method `cdf` draw the distribution of the election time."""
         return DistributionPlots(self, "Election time", counted(self.setup.members, "member"))
 
     @property

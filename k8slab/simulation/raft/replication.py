@@ -173,7 +173,7 @@ class Replication(Reported, SuggestsNames):
 
     @property
     def plot(self) -> DistributionPlots:
-        """The plots of this result. `plot()` draws the distribution of the write latency."""
+        """The plots of this result. `plot()` and its method `cdf` draw the distribution of the write latency."""
         size = f"{counted(self.setup.members, 'member')}, {counted(self.setup.clients, 'client')}"
         return DistributionPlots(self, "Write latency", size)
 

@@ -14,6 +14,7 @@ from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import counted
 lazy from k8slab.experiments.scheduling.placement import Placement
 
+_DRAWN_NODES: Final = 60
 _UNSCHEDULABLE_GROUPS: Final = 10
 
 
@@ -41,7 +42,7 @@ def render(placement: Placement) -> str:
             *ignored_job_columns(placement.workload.labels),
         ),
         methods=placement_methods(placement),
-        plot_call="plot.packing()",
+        plot_call=f'plot.packing({_DRAWN_NODES}, "{_fullest(placement)}")',
         manifest=settings,
     )
 
@@ -60,11 +61,14 @@ def unschedulable_sections(placement: Placement, limit: int) -> list[Section]:
 
 
 def _packing(placement: Placement) -> Image | None:
-    allocated = placement.allocated_percent()
-    if not allocated:
+    if not placement.allocated_percent():
         return None
-    fullest = max(allocated, key=allocated.__getitem__)
-    return embed_plot(partial(packing, placement, 60, fullest), 3.9, "Allocation per node")
+    return embed_plot(partial(packing, placement, _DRAWN_NODES, _fullest(placement)), 3.9, "Allocation per node")
+
+
+def _fullest(placement: Placement) -> str:
+    allocated = placement.allocated_percent()
+    return max(allocated, key=allocated.__getitem__, default="cpu")
 
 
 def _nodes(placement: Placement) -> list[Section]:

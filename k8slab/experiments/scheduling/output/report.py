@@ -60,7 +60,13 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     ]
     lead = None if comparison._study().compares_variants else lead_figure(comparison)
     return page(
-        comparison, _title(comparison), lead, _facts(comparison), sections + folded(details), comparison.notices
+        comparison,
+        _title(comparison),
+        lead,
+        _facts(comparison),
+        sections + folded(details),
+        comparison.notices,
+        overview_call="plot.policies()",
     )
 
 
