@@ -153,7 +153,7 @@ def backlog_levels(
         return None
     order = from_s.argsort(kind="stable")
     from_s, until_s, amounts = from_s[order], until_s[order], amounts[order]
-    first_s, last_s = arrival_s.min(), arrival_s.max()
+    first_s, last_s = float(arrival_s.min()), float(arrival_s.max())
     starts_s = [first_s]
     if warmup_s > first_s and np.count_nonzero(arrival_s >= warmup_s) >= _LEAST_ARRIVALS:
         starts_s.insert(0, warmup_s)

@@ -41,7 +41,7 @@ def backlog_sentence(trials: Trials, is_behind: Mask, describe: Callable[[int], 
 
     It says nothing of the others. The test for growth misses some overloads, so they need not keep up.
     """
-    named = []
+    named: list[str] = []
     for variant in np.flatnonzero(is_behind).tolist():
         growth = mean_growth(trials, variant) if len(named) <= _MAX_NAMED else None
         named.append(describe(variant) if growth is None else f"{describe(variant)} ({growth.words})")
