@@ -3,8 +3,6 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-import numpy as np
-
 from k8slab.analysis.outcomes import NEVER_PLACED
 from k8slab.analysis.trials.backlog import backlog_sentence
 from k8slab.analysis.trials.contrast import Contrast
@@ -16,7 +14,7 @@ from k8slab.analysis.trials.pairing import Favored
 from k8slab.analysis.trials.remarks import late_pod_note, scheduler_sentences
 from k8slab.analysis.trials.study import Study
 from k8slab.analysis.trials.unsettled import seeds_advice
-from k8slab.units import counted, shortened
+from k8slab.units import counted
 
 # Each finding with the contrast that it describes.
 Findings = list[tuple[Contrast, Finding]]
