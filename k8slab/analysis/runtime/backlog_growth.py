@@ -24,7 +24,7 @@ _LEAST_ARRIVALS: Final = 40
 _LEAST_GROWTH: Final = 1.5
 _LATE_GROWTH: Final = 8
 # The backlog must end with this share of its highest level. One long job that starts can lower it by much.
-_LEAST_FINAL_SHARE: Final = 0.75
+_LEAST_FINAL_SHARE: Final = 0.7
 # The same for a backlog that arose late. After a peak or an outage, it has fallen.
 _LEAST_LATE_SHARE: Final = 0.9
 _HOUR_S: Final = 3600
