@@ -24,7 +24,8 @@ def run_label_notices(world: World) -> list[Notice]:
     # if the cluster is a subset of a larger one.
     for key, final_column in final_labels.items():
         initial_column = world.cluster.labels.get(key)
-        gained_values = set(final_column.values).difference(() if initial_column is None else initial_column.values)
+        initial_values = () if initial_column is None else initial_column.values
+        gained_values = set(final_column.values).difference(initial_values)
         values_on_initial_nodes = values_in_use(initial_column)  # empty without a column
         existing_values.setdefault(key, set()).update(gained_values, values_on_initial_nodes)
     return label_notices(policy, final_labels, existing_values)

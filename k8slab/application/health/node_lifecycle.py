@@ -126,6 +126,7 @@ class NodeLifecycleController:
 
     name = "node-lifecycle"
     rank: int = Rank.NODE_LIFECYCLE
+    # For the calendar: pods that come and go, and nodes that join, do not interrupt fast-forwarding for its sake.
     watches_pods = False
     watches_nodes = False
     # The methods that a replicated orchestrator calls on all its members.
@@ -270,6 +271,7 @@ class NodeLifecycleController:
     # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
+        """Return when there is work: for a change, a monitoring pass, an eviction or a queued node. Else None."""
         if (
             self._changed
             or self._initial
@@ -280,6 +282,7 @@ class NodeLifecycleController:
         if self._due:
             next_ns = min(next_ns, self._due[0].at_ns)
         for queue in self._queues.values():
+            # A queue is rate-limited: it needs a token for each node that it taints.
             if (token_ns := queue.next_ns(now_ns)) is not None:
                 # Round up to the next time at which the queues are processed.
                 next_ns = min(next_ns, -(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
@@ -377,6 +380,7 @@ class NodeLifecycleController:
         self._pass_ns = at_ns if self._pass_ns is None else min(self._pass_ns, at_ns)
 
     def _run_pass(self, now_ns: int) -> None:
+        """Run one monitoring pass: check the health of the nodes, and derive the state of each zone from it."""
         self._index_new_nodes()
         unhealthy = self._unhealthy_mask()
         self._unhealthy_rows = self._live_nodes_in(unhealthy)

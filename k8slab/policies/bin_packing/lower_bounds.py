@@ -81,8 +81,10 @@ def matching_bound(instance: Instance) -> int:
 
 def _without_triples(sizes: Ints, capacity: Ints) -> Mask:
     """Select items, in order, such that no three of the selected ones fit into one bin. Return which are selected."""
-    # The kernel takes the smallest size in each dimension as a last row. It can forget a pair that leaves less room.
+    # The kernel takes the smallest size in each dimension as a last row. If not even that fits beside a pair of
+    # items, then no third item does, and the kernel need not remember the pair.
     smallest_size = sizes.min(axis=0)
+    # Sizes are packed into 64-bit words, with a guard bit for each dimension that shows an overflow.
     packed_sizes, empty_bin, guard_bits = to_words(np.vstack([sizes, smallest_size]), capacity)
     is_selected = np.zeros(len(sizes), dtype=np.bool_)
     select_without_triples(packed_sizes, empty_bin, guard_bits, is_selected)  # It fills `is_selected`.

@@ -1,7 +1,8 @@
 """Chooses the fast-forwarder of a run: the compiled loop that simulates many time steps at once.
 
-A new world has the loop for the pod scheduler. A run with the job scheduler needs a loop over its queue instead. If a
-run has a feature that its loop does not implement, it gets none, and all its steps run in Python with the same results.
+A new world has the loop for the pod scheduler. A run with the job scheduler needs a loop over its queue instead, and
+Kueue has a variant of that loop. If a run has a feature that its loop does not implement, it gets none, and all its
+steps run in Python with the same results.
 """
 
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -19,7 +20,10 @@ lazy from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
 
 
 def choose_fast_forwarder(world: World, inputs: RunInputs) -> None:
-    """Set or remove the fast-forwarder of a world's calendar. Call this after all controllers have been added."""
+    """Set or remove the fast-forwarder of a world's calendar. Call this after all controllers have been added.
+
+    This also tells a job scheduler whether the run has a node autoscaler.
+    """
     if not isinstance(world.scheduler, JobScheduler):
         _configure_pod_loop(world)
         return

@@ -48,9 +48,11 @@ class ArrivalController:
         self._next_ns = int(self._at_ns[self._cursor]) if self._cursor < len(self._at_ns) else None
 
     def next_ns(self, now_ns: int) -> int | None:
+        """Return the time of the next arrival, or None after the last."""
         return self._next_ns
 
     def run_once(self, now_ns: int) -> None:
+        """Admit the pods that are due, except those that `hold` keeps back."""
         first = self._cursor
         self.skip_until(now_ns)
         rows = self._rows[first : self._cursor]

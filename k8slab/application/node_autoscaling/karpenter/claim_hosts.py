@@ -128,6 +128,7 @@ class ClaimHosts:
             if isinstance(plugin, PodTopologySpread):
                 for spread in plugin.class_state(snapshot, pod_class).hard:
                     yield _Count(spread.constraint.topology_key, spread.counter, spread.layout, is_spread=True)
+        # The plugin keeps one affinity term for each distinct topology key, in the order of the spec.
         keys = dict.fromkeys(term.topology_key for term in snapshot.selector_classes.spec(pod_class).affinity)
         for plugin in self._filters:
             if isinstance(plugin, InterPodAffinity):
