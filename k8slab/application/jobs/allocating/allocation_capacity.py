@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.application.jobs.active_job import ActiveJob, JobInputs
+from k8slab.application.jobs.active_job import ActiveJob
 from k8slab.application.jobs.allocating.amounts import GPUS, dominant_share, request, total, usual_size
 from k8slab.application.jobs.allocating.bids import Bid
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Room, nodes_with_labels
@@ -111,10 +111,10 @@ class Capacity:
     ----------
     parts : QueueParts
         The state of the queue.
-    inputs : JobInputs
-        The time, and the state of the jobs.
     pod_rows : int64[n]
         The running pods of the jobs.
+    now_ns : int
+        The time.
     previous : Capacity, optional
         The capacity of the previous call, whose values are reused if they still hold.
 
@@ -133,9 +133,11 @@ class Capacity:
     # What the running pods hold, once `_holdings` has read it.
     _known_holdings: Holdings | None = None
 
-    def __init__(self, parts: QueueParts, inputs: JobInputs, pod_rows: Ints, previous: Capacity | None = None) -> None:
+    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int, previous: Capacity | None = None) -> None:
         # The private attributes are shared with `Allocator`, `Division` and `Profile`.
         model = parts.model
+        inputs = parts.allocator_inputs
+        assert inputs is not None
         self._version: int = parts.state.version
         self._needs: PodNeeds = model.needs
         self._parts = parts
@@ -161,8 +163,8 @@ class Capacity:
         if supply is None or supply.free is not self._free or supply.needs is not self._needs:
             supply = Supply(parts, self._free, self._needs)
         self._supply: Supply = supply
-        self.now_ns = inputs.now_ns
-        self.now_s = self.now_ns / SECOND_NS
+        self.now_ns = now_ns
+        self.now_s = now_ns / SECOND_NS
         self.cpu = supply.cpu
         self.gpus = supply.gpus
         self.memory_bytes = supply.memory_bytes
