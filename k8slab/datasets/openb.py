@@ -31,8 +31,8 @@ OPENB_CITATION: Final = (
 )
 OPENB_CARD: Final = """\
 openb, from Alibaba's cluster-trace-gpu-v2023: a production cluster that runs machine learning jobs.
-It has 1,213 GPU nodes with 6,212 GPUs of seven models. The 8,152 pods of the default list together
-request 98 % of the GPUs, 80 % of the cores and 60 % of the memory.
+The cluster has 1,213 GPU nodes with 6,212 GPUs of seven models. The 8,152 pods of the default list
+together request 98 % of the GPUs, 80 % of the cores and 60 % of the memory.
 
 Embedded data  frequency tables only: 15 node shapes and 151 pod shapes (cores, memory, GPUs) with
                their counts. Node and arrival order are a fixed shuffle, not the trace's. Times,

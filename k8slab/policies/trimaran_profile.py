@@ -21,7 +21,7 @@ MISSING: Final = {
 NOTICE: Final = Notice(
     "load-watcher",
     f"{TARGET_LOAD_PACKING} contacts no metric provider: it reads the current usage of a simulation, and elsewhere the "
-    "requests. It predicts a pod's usage from its request, where upstream takes the CPU limit if there is one.",
+    "requests. The plugin predicts a pod's usage from its request, where upstream takes the CPU limit if there is one.",
 )
 
 

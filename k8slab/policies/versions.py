@@ -25,9 +25,9 @@ _NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
 _CLAIMS_PLUGIN: Final = "DynamicResources"
 _FIRST_WITH_DEVICE_SCORE: Final = 35  # kubernetes/kubernetes#134711
 _FIRST_WITH_FEATURES: Final = 36  # kubernetes/kubernetes#136042
-# The two parts of a policy's summary that depend on the release.
+# The two parts of a policy's summary that depend on the release. In stored policies, the second may begin with "It".
 _SUMMARY_VERSION: Final = re.compile(r"kube-scheduler 1\.[\d.]+,")
-_SUMMARY_REASON: Final = re.compile(r" It follows Kubernetes .*")
+_SUMMARY_REASON: Final = re.compile(r" (?:The policy|It) follows Kubernetes .*")
 
 
 class LaterPlugins(NamedTuple):
@@ -131,7 +131,7 @@ def following_cluster(policy: Policy, objects: ApiObjects, *, warn: bool = True)
         emit_warnings(version_notices(policy, objects))
     changed = policy.map_profiles(lambda profile: at_release(profile, release))
     summary = _SUMMARY_REASON.sub("", changed.summary)
-    return replace(changed, summary=f"{summary} It follows {reason}." if reason else summary)
+    return replace(changed, summary=f"{summary} The policy follows {reason}." if reason else summary)
 
 
 def version_reason(policy: Policy, objects: ApiObjects) -> str:

@@ -19,8 +19,8 @@ def call_sentences(run: RunRecord, workload: str, at_ns: int | None) -> list[str
     if service is None:
         return []
     if at_ns is None:
-        role = " It was the bottleneck of the call graph." if workload == summary.bottleneck else ""
-        return [f"It got {service['calls_per_s']:,.1f} calls per second. {_outcome(service)}{role}"]
+        role = " The service was the bottleneck of the call graph." if workload == summary.bottleneck else ""
+        return [f"The service got {service['calls_per_s']:,.1f} calls per second. {_outcome(service)}{role}"]
 
     steps = run.built_frames._built_in("service_calls")
     begun = steps[(steps["workload"] == workload) & (steps["start_s"] <= at_ns / SECOND_NS)]

@@ -61,9 +61,9 @@ class CallGraphReporter(Reporter):
         if (summary := run._call_summary) is None or not run.until_ns:
             return []
         text = (
-            "A response time includes the calls that the service makes. Its own time is the part in which a call "
-            "computes, or waits for a thread or for CPU, even after its caller has given up. A period of 100 ms is "
-            "throttled if a replica reaches its CPU limit in it."
+            "A response time includes the calls that the service makes. A service's own time is the part in which "
+            "a call computes, or waits for a thread or for CPU, even after its caller has given up. A period of "
+            "100 ms is throttled if a replica reaches its CPU limit in it."
         )
         plots = {END_TO_END_PLOT: partial(end_to_end, run)}
         figures = {_GRAPH_PLOT: lambda: cast("Figure", call_graph(run).figure)}

@@ -56,7 +56,7 @@ class PastDecisions:
             return None
         # A binding ends a wait, so only the attempts after the last one count.
         conflicts = int((outcomes[np.flatnonzero(outcomes == BOUND).max(initial=0) :] == CONFLICT).sum())
-        history = f" It had had {counted(conflicts, 'conflict')}." if conflicts else ""
+        history = f" The pod had had {counted(conflicts, 'conflict')}." if conflicts else ""
         return Finding(Cause.SCHEDULER, detail + history, setting="schedulers")
 
     def conflicts_until(self, pod: int, at_ns: int) -> int:

@@ -30,12 +30,14 @@ class Demand(NamedTuple):
     needed       : the number of pods that must start together
     topology_key : the node label whose value all of them must share, or ""
     peer_node    : a node in the domain that they must use, or -1
+    noun         : what a text calls the demand, "pod" or "job"
     """
 
     pods: Ints
     needed: int = 1
     topology_key: str = ""
     peer_node: int = -1
+    noun: str = "pod"
 
 
 class Fit:
@@ -302,7 +304,7 @@ class Fit:
         domain = f" within one {self.demand.topology_key}" if self.demand.topology_key else ""
         nodes = "node" if free.shape[1] == 1 else f"{free.shape[1]:,} nodes"
         start = (
-            f"It requests {text(self._total)}{pods}{domain}. "
+            f"The {self.demand.noun} requests {text(self._total)}{pods}{domain}. "
             f"The {nodes} that it could use had {text(free.sum(axis=1))} {adjective}"
         )
         if short_in_total.any():

@@ -131,10 +131,13 @@ class Obstacles:
         unavailable = self._fit.unavailable
         if not len(unavailable):
             return None
+        noun = self._fit.demand.noun
         awaited = np.intersect1d(recovered, unavailable)
         if len(awaited):
             names = listed(map(self._state.node_name, awaited.tolist()))
-            return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It started as soon as {names} became available.")
+            return Finding(
+                Cause.UNAVAILABLE, f"{_lead(finding)} The {noun} started as soon as {names} became available."
+            )
         if finding.cause is not Cause.CONSTRAINTS:
             # The unavailable nodes must clear the backlog, as far as its pods are small enough for them. Without this
             # test, one cordoned node would be blamed for every wait in an overloaded cluster.
@@ -143,7 +146,7 @@ class Obstacles:
                 return None
         if not available.fits:
             return None
-        return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It would have fit with the unavailable nodes.")
+        return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} The {noun} would have fit with the unavailable nodes.")
 
     def _past_outage(self, finding: Finding) -> Finding | None:
         """Return an outage as the cause if the backlog is mainly work that the unavailable nodes would have done."""
@@ -208,7 +211,9 @@ class Obstacles:
         if nominated is None or not self._fit.variant(with_nominated=False).fits:
             return None
         names = listed(nominated.pods.names.to_array())
-        return Finding(Cause.RESERVATION, f"It would have fit without the nominated pods ({names}).")
+        return Finding(
+            Cause.RESERVATION, f"The {self._fit.demand.noun} would have fit without the nominated pods ({names})."
+        )
 
     @cached_property
     def _rejections(self) -> dict[str, Mask]:
@@ -381,7 +386,7 @@ class Obstacles:
         else:
             how = f"came first in the order of queue {queue}"
         names = listed(self._diagnosis.unit_names(overtakers))
-        detail = f"It would have fit in place of {names}, which arrived later but {how}."
+        detail = f"The {self._fit.demand.noun} would have fit in place of {names}, which arrived later but {how}."
         return Finding(Cause.OVERTAKEN, detail, setting="priority" if is_by_priority else "queue")
 
 

@@ -124,7 +124,7 @@ class PastScaleUps:
         if not len(booting):
             return None
         last = booting[launches.booted_ns[booting].argmax()]
-        others = f" It also needed {counted(len(booting) - 1, 'other booting node')}." if len(booting) > 1 else ""
+        others = f" The job also needed {counted(len(booting) - 1, 'other booting node')}." if len(booting) > 1 else ""
         detail = (
             f"Node {self._state.node_name(launches.node.item(last))} was launched at "
             f"{format_duration(launches.launched_ns[last])}, and took "
@@ -201,7 +201,7 @@ class PastScaleUps:
             return Finding(Cause.TOO_LARGE, "No new node that it could use would have had enough of each resource.")
         request = joined(amount_text(names[row], fit.largest_request.item(row)) for row in lacking)
         most = joined(amount_text(names[row], int(available[:, row].max())) for row in lacking)
-        subject = "It" if len(fit.demand.pods) == 1 else "Its largest pod"
+        subject = "The pod" if len(fit.demand.pods) == 1 else "The job's largest pod"
         detail = f"{subject} requests {request}. A new node that it could use would have had at most {most} for pods."
         return Finding(Cause.TOO_LARGE, detail)
 
@@ -222,7 +222,7 @@ class PastScaleUps:
         if not isinstance(scaler, ClusterAutoscaler) or priority >= scaler.expendable_pods_priority_cutoff:
             return None
         setting = "expendable_pods_priority_cutoff"
-        detail = f"Its priority is {priority:,}, and {setting} is {scaler.expendable_pods_priority_cutoff:,}."
+        detail = f"The pod's priority is {priority:,}, and {setting} is {scaler.expendable_pods_priority_cutoff:,}."
         return Finding(Cause.PRIORITY_CUTOFF, detail, self._groups[suitable.argmax()].name, setting)
 
     def _reached_limits(self, suitable: Mask) -> dict[int, GroupLimit]:

@@ -31,7 +31,7 @@ def _queue_notices(placer: TopologyPlacer, scheduler: JobScheduler) -> Iterator[
         example = scheduler.parts.table.name_of(min(declined))
         message = (
             f"The placement policy, not the topology, placed {counted(len(declined), 'job')} with unequal pods or "
-            f"inter-pod constraints, such as {example}. It has kept only a required level."
+            f"inter-pod constraints, such as {example}. The policy has kept only a required level."
         )
         yield Notice("topology-declined", message, len(declined))
     if scheduler.has_autoscaler and any(request.required or request.slices for request in placer.requests):

@@ -51,8 +51,8 @@ NOTICE_KINDS: Final = {
     "insights-archive": NoticeKind(
         "node",
         "An OpenShift Insights archive has only selected pods, such as those of degraded operators, and no "
-        "Deployments. Its {0} may run many more pods, so a result can be too optimistic. For all pods, use `k8slab "
-        "snapshot`.",
+        "Deployments. The archive's {0} may run many more pods, so a result can be too optimistic. For all pods, use "
+        "`k8slab snapshot`.",
         Effect.INCOMPLETE_DUMP,
     ),
     "forbidden-config-map": NoticeKind(

@@ -183,7 +183,7 @@ def warn_without_run_times(trace: Trace) -> None:
         if not skipped and not trace.jobs["duration_s"].any():  # The table states that its jobs take no time.
             return
         ending = ""
-    candidates = f" It may be in a skipped column: {', '.join(skipped[:20])}." if skipped else ""
+    candidates = f" The run time may be in a skipped column: {', '.join(skipped[:20])}." if skipped else ""
     advice = TableAdvice(headings, flag="--column").for_missing(["duration"])
     warn_of_input(f"No job has a run time.{candidates} {advice}{ending}")
 

@@ -117,7 +117,9 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
     head = scheduler.pending[queue].head() if queue.config.is_strict else workload
     is_blocked = head is not workload
     if is_blocked:
-        sentences.append(f"It is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO.")
+        sentences.append(
+            f"The job is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO."
+        )
     if entry.mode is not FitMode.FIT:
         sentences += _shortfalls(entry)
     misfits = [misfit.text for misfit in latest_misfits(scheduler, workload)]
@@ -129,10 +131,10 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
         policies = f"withinClusterQueue is {queue.config.within_queue}, reclaimWithinCohort is {queue.config.reclaim}"
         sentences.append(f"Preemption cannot free enough ({policies}).")
     elif entry.mode is FitMode.PREEMPT and all(victim.is_evicting for victim in entry.victims):
-        sentences.append(f"It waits for the eviction of {counted(len(entry.victims), 'job')}.")
+        sentences.append(f"The job waits for the eviction of {counted(len(entry.victims), 'job')}.")
     elif may_be_admitted and not is_blocked and not misfits:
         how = "fits" if entry.mode is FitMode.FIT else "fits after preemption"
-        sentences.append(f"It {how}, but other jobs of its queue or cohort take precedence or preempt in a cycle.")
+        sentences.append(f"The job {how}, but other jobs of its queue or cohort take precedence or preempt in a cycle.")
     return " ".join(dict.fromkeys(sentences))
 
 
@@ -172,7 +174,7 @@ def _pod_set_shortfalls(queue: Queue, pod_set: PodSet, earlier: dict[int, int]) 
                 amount = request + earlier.get(slot, 0)
                 free = max(0, queue.available(slot))
                 shown = partial(format_amount, resource)
-                start = f"It needs {shown(amount)} of {resource} in flavor {flavor}, but ClusterQueue {queue.name}"
+                start = f"The job needs {shown(amount)} of {resource} in flavor {flavor}, but ClusterQueue {queue.name}"
                 if amount > queue.potential[slot]:
                     yield f"{start} can never use more than {shown(queue.potential[slot])}."
                 elif amount > free:

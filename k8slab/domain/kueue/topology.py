@@ -20,7 +20,7 @@ def why_topology_excludes(queue: Queue, pod_set: PodSet, flavor: str) -> str:
             return f"Flavor {flavor} is only for pods with a topology request."
         return ""
     if not levels:
-        return f"It has a topology request, but flavor {flavor} has no topology."
+        return f"The job has a topology request, but flavor {flavor} has no topology."
     reason = pod_set.topology.why_unsuited(levels)
     return reason and f"The topology of flavor {flavor} {reason}."
 
@@ -81,9 +81,11 @@ def groups_to_place(queue: Queue, pod_sets: Sequence[PodSet], flavors: Flavors) 
         workers = members[0]
         names = [name for name in dict.fromkeys(flavors[workers.name].values()) if queue.levels[name]]
         if len(names) > 1:
-            return Misfit(names[0], f"Its pods get the flavors {joined(names)}, but only one may have a topology.")
+            return Misfit(
+                names[0], f"The job's pods get the flavors {joined(names)}, but only one may have a topology."
+            )
         if not names and (workers.topology is not None or all(queue.levels.values())):
-            return Misfit("", "Its pods request no resource of a flavor with a topology.")
+            return Misfit("", "The job's pods request no resource of a flavor with a topology.")
         if names and workers.size:
             pods = [Pods(member.name, member.size, member.needs) for member in members]
             groups.append(Group(names[0], workers.topology or UNCONSTRAINED, *pods))

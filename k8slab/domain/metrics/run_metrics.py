@@ -522,8 +522,8 @@ _JOBS: Final = (
         "jain_slowdown",
         "Jain's index of tenant slowdowns",
         "index",
-        "Jain's fairness index of the tenants' mean bounded slowdowns. It is 1 if all are equal, and lower otherwise. "
-        "NaN if a tenant has no slowdown to measure.",
+        "Jain's fairness index of the tenants' mean bounded slowdowns. The index is 1 if all are equal, and lower "
+        "otherwise. NaN if a tenant has no slowdown to measure.",
         direction=HIGHER,
     ),
     Metric(

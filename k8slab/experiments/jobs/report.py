@@ -176,7 +176,7 @@ def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
     tables = {name: run.wait_tables for name, run in comparison.runs.items() if run.wait_tables is not None}
     if not any(len(causes) for causes, _ in tables.values()):
         return []
-    scope = " It covers the first seed."
+    scope = " The table covers the first seed."
     parts = {
         name: longest_table(longest, comparison.runs[name].wait_evidence, "job").head(_LONGEST_WAITS)
         for name, (_, longest) in tables.items()

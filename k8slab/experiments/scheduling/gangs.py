@@ -64,7 +64,7 @@ def lacking_gangs(placement: Placement) -> Ints:
 def message_with_gang(evaluation: Evaluation, lacking: int) -> str:
     """Return the scheduler's message, after the cause if a gang has kept the pod from a feasible node."""
     if lacking and evaluation.feasible.any():
-        return f"Its gang needs {lacking:,} pods at once, and fewer fit. {evaluation.message()}"
+        return f"The pod's gang needs {lacking:,} pods at once, and fewer fit. {evaluation.message()}"
     return evaluation.message()
 
 

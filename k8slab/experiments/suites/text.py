@@ -24,7 +24,7 @@ _FAILED_RUNS: Final = (
     "the worst."
 )
 _TESTED: Final = (
-    "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave "
+    "A policy won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave "
     "p <= 0.05, for a loss after Bonferroni's correction for the number of other policies. There was no correction "
     "across inputs."
 )
@@ -269,8 +269,8 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
     has_intervals = result.summary()["low"].notna().any()
     has_zero = (result.by_input()["mean"] == 0).any()
     interval = (
-        "Its 95 % confidence interval is an expanded percentile bootstrap of the seeds, stratified by input, with "
-        "2,000 resamples. It holds for these inputs, and not for others."
+        "The 95 % confidence interval of the interquartile mean is an expanded percentile bootstrap of the seeds, "
+        "stratified by input, with 2,000 resamples. The interval holds for these inputs, and not for others."
     )
     return paragraph(
         design_sentence(result),

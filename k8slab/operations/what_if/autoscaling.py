@@ -100,8 +100,8 @@ class Autoscaling:
         if not down or not len(self.nodes):
             return []
         message = (
-            f"{self.name} itself has no pod left, and {joined(down)} fits on none of the remaining nodes. It would "
-            "then launch no node, not even for itself, although the simulation lets it act."
+            f"{self.name} itself has no pod left, and {joined(down)} fits on none of the remaining nodes. "
+            f"{self.name} would then launch no node, not even for itself, although the simulation lets it act."
         )
         return [Notice("autoscaler-down", message, len(down))]
 

@@ -88,7 +88,7 @@ def absent_volumes(workloads: list[str]) -> list[Notice]:
     """Return the notice for workloads that cannot be placed again, because the dump lacks their volumes."""
     if not workloads:
         return []
-    message = f"It is unknown where the pods of {_named(workloads, 'workload')} can run: the dump lacks their volumes."
+    message = f"Where the pods of {_named(workloads, 'workload')} can run is unknown: the dump lacks their volumes."
     return [Notice("absent-volumes", message, len(workloads))]
 
 

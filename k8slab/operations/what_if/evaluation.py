@@ -85,7 +85,8 @@ from k8slab.units import counted
 
 _NOT_SETTLED: Final = Notice("not-settled", "Pods are still being evicted or replaced when the simulation ends.")
 _DEPENDS_ON_ORDER: Final = Notice(
-    "depends-on-order", "It succeeds or fails depending on the order in which pods are placed, which is left to chance."
+    "depends-on-order",
+    "The change succeeds or fails depending on the order in which pods are placed, which is left to chance.",
 )
 _ESTIMATED_PRICES: Final = ("estimated-price", "group-price")
 # The maximum of an autoscaler is often a mere placeholder, which would take long to simulate.

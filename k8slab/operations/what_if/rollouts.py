@@ -265,4 +265,4 @@ def _serving(row: RolloutRow) -> str:
 
 
 def _remedy(row: RolloutRow) -> str:
-    return f"It finishes with {row.remedy}." if row.remedy else "No tested change lets it finish."
+    return f"The rollout finishes with {row.remedy}." if row.remedy else "No tested change lets it finish."

@@ -161,16 +161,16 @@ def likely_mistake(resource: str, values: Floats) -> str:
     """Return a sentence on why a series in cores, bytes or GPUs may be far too high."""
     values = values[~np.isnan(values)]
     if resource == GPU:
-        return "It may be a percentage, as DCGM_FI_DEV_GPU_UTIL is. Divide that by 100"
+        return "The series may be a percentage, as DCGM_FI_DEV_GPU_UTIL is. Divide that by 100"
     if resource == MEMORY:
-        return "It may be a sum over several pods, or count pods and their containers twice"
+        return "The series may be a sum over several pods, or count pods and their containers twice"
     increases = np.diff(values)
     is_rising = len(values) > 2 and np.mean(increases > 0) >= COUNTER_RISING_SHARE
     if is_rising and np.median(increases) < _MOST_CPU_SECONDS_PER_SAMPLE:
-        return f"It keeps rising, so it may be a counter of seconds. {_CPU_REMEDY}"
+        return f"The series keeps rising, so it may be a counter of seconds. {_CPU_REMEDY}"
     if values.max() >= 2**20:
-        return "It may be memory in bytes, given as CPU"
-    return f"It may be in millicores or percent, a sum over several pods, or a counter. {_CPU_REMEDY}"
+        return "The series may be memory in bytes, given as CPU"
+    return f"The series may be in millicores or percent, a sum over several pods, or a counter. {_CPU_REMEDY}"
 
 
 def _as_samples(result: QueriedUsage, resource: str, names: list[str], origin: str, unit: CpuUnit) -> UsageSamples:

@@ -115,7 +115,7 @@ def test_explanation_of_a_service_describes_its_calls():
     rate = pd.Series([1, 0], index=[0, 60])
     call_graph = graph(WEB_CALLS_DB, cpu_time={"web": "1ms", "db": "3ms"}, rate=rate)
     run = simulate(call_graph, [service("web"), service("db"), service("other")])
-    assert "calls took 3ms on average, with a p99 of 3ms, and none failed. It was the bottleneck" in str(
+    assert "calls took 3ms on average, with a p99 of 3ms, and none failed. The service was the bottleneck" in str(
         run.explain("db")
     )
     assert "bottleneck" not in str(run.explain("web"))

@@ -32,7 +32,7 @@ def test_job_with_quota_to_spare_waits_for_the_head_of_a_strict_queue(cores, exp
     queued = jobs(("first", "a", 0, 100, 3), ("head", "a", 10, 100, 3), ("small", "a", 20, 100, 1))
     strict = run(nodes(1, cpu=cores), queued, one_team(4, queueingStrategy="StrictFIFO"))
     assert bottlenecks(strict, "small")[expected] == 80
-    assert "It is behind job head in ClusterQueue a, which is StrictFIFO." in strict.explain("small", at=50).text
+    assert "The job is behind job head in ClusterQueue a, which is StrictFIFO." in strict.explain("small", at=50).text
     if cores == 8:
         assert bottlenecks(run(nodes(1, cpu=cores), queued, one_team(4)), "small") == {}
 

@@ -111,7 +111,7 @@ def test_taint_on_idle_nodes_is_the_cause():
     assert bottlenecks(tainted) == {"excluded nodes/TaintToleration/dedicated/full": 1000}
     assert tainted.explain().answer.endswith(
         "3 other nodes had room for it: 2 node(s) had untolerated taint {dedicated: ledger}, 1 node(s) had untolerated "
-        "taint {gpu: }. At the same time, the nodes that it could use were full. It never ran."
+        "taint {gpu: }. At the same time, the nodes that it could use were full. The pod never ran."
     )
     tolerant = replace(workload, tolerations=Codes.of([(), (Toleration("dedicated", "Exists"),)]))
     assert total_wait(run(tainted.simulation.cluster, tolerant)) == 0

@@ -187,7 +187,9 @@ def test_wait_that_one_setting_removes_is_put_down_to_it(boot, max_size, cause):
 def test_pod_is_too_large_for_a_group_without_nodes():
     found = scaled(pods(name=["a"], cpu=5), group={"initial": 0})
     assert bottlenecks(found) == {"too large": 300}
-    assert "It requests 5 cores. A new node that it could use would have had at most 4 cores" in found.explain().text
+    assert (
+        "The pod requests 5 cores. A new node that it could use would have had at most 4 cores" in found.explain().text
+    )
     tainted = scaled(pods(name=["a"], cpu=5), group={"initial": 0, "taints": ["own:NoSchedule"]})
     assert bottlenecks(tainted) == {"no matching node": 300}
 

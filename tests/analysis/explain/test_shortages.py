@@ -15,18 +15,23 @@ def explained(cluster, workload):
 
 def test_only_the_resource_that_is_short_in_total_is_named():
     text = explained(nodes(1), pods(name=["a"], cpu=5))
-    assert "It requests 5 cores. The node that it could use had 4 cores for pods." in text
+    assert "The pod requests 5 cores. The node that it could use had 4 cores for pods." in text
 
 
 def test_total_that_just_suffices_is_shown_with_the_largest_piece():
     text = explained(nodes(2), pods(name=["a"], cpu=8))
-    assert "It requests 8 cores. The 2 nodes that it could use had 8 cores for pods, but at most 4 cores on one" in text
+    assert (
+        "The pod requests 8 cores. The 2 nodes that it could use had 8 cores for pods, but at most 4 cores on one"
+        in text
+    )
 
 
 def test_resources_that_are_short_on_different_nodes_are_all_named():
     # One node lacks CPU, and the other memory. Both have room for one more pod, so the number of pods is not named.
     text = explained(nodes(2, cpu=[1, 4], memory=["8Gi", "1Gi"]), pods(name=["a"], cpu=2, memory="2Gi"))
-    assert "It requests 2 cores and 2 GiB memory. The 2 nodes that it could use had 5 cores and 9 GiB memory" in text
+    assert (
+        "The pod requests 2 cores and 2 GiB memory. The 2 nodes that it could use had 5 cores and 9 GiB memory" in text
+    )
     assert "but no node had enough of each." in text
 
 

@@ -57,7 +57,7 @@ def test_outage_is_the_cause_if_anti_affinity_rejects_the_other_nodes(duration):
     assert "A listed failure affected 1 of them" in run.explain().text
     assert "of 2 desired. Still terminating" in run.explain("default/db", at=600).answer
     stuck = run.frames.pod_intervals.query("node == 'b'")["pod"].iloc[0]
-    assert run.explain(stuck, at=600).answer.endswith("It was terminating. The state of b was unknown.")
+    assert run.explain(stuck, at=600).answer.endswith("The pod was terminating. The state of b was unknown.")
 
 
 @pytest.mark.long

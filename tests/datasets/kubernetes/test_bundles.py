@@ -114,7 +114,7 @@ def test_insights_archive_takes_kinds_from_paths_and_says_that_pods_are_missing(
     source = packed(source, tmp_path / "insights.tar.gz") if form == "tar.gz" else source
     cluster, workload = read_inputs(source)
     assert (list(cluster.names), len(workload)) == (["alder", "birch"], 2)
-    assert "Its 2 nodes may run many more pods" in workload.notices[0].message
+    assert "The archive's 2 nodes may run many more pods" in workload.notices[0].message
 
 
 @pytest.mark.parametrize("name", ["metrics", "export.txt", "export.prom", "export.yaml"])

@@ -115,7 +115,9 @@ def test_trace_without_run_times_names_the_skipped_columns():
     table = pd.DataFrame({"podName": ["a", "b"], "arrivalTime": [0, 10], "work": 100, "cpu": 4, "memory": "1Gi"})
     with (
         pytest.warns(InputWarning, match="skipped 1 column"),
-        pytest.warns(InputWarning, match=r"run time. It may be in a skipped column: work\..*--column duration"),
+        pytest.warns(
+            InputWarning, match=r"run time. The run time may be in a skipped column: work\..*--column duration"
+        ),
     ):
         load_trace(table)
     trace = load_trace(table, "workload", columns={"duration": "work"})

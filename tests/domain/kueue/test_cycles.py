@@ -156,7 +156,7 @@ def test_head_of_a_strict_queue_blocks_it(is_strict):
     kueue.run(0)
     assert (small.usage is None) == is_strict
     if is_strict:
-        assert why_pending(kueue, small, NAMES) == "It is behind job C in ClusterQueue a, which is StrictFIFO."
+        assert why_pending(kueue, small, NAMES) == "The job is behind job C in ClusterQueue a, which is StrictFIFO."
 
 
 def test_earlier_workload_of_a_shape_moves_it_ahead():
@@ -175,20 +175,20 @@ def test_earlier_workload_of_a_shape_moves_it_ahead():
 
 def test_explanation_tells_how_far_a_preemption_has_come():
     kueue = scheduler(queue("a", 2, within_queue=PreemptionPolicy.LOWER_PRIORITY))
-    assert why_pending(kueue, submit(kueue, "a", 1), NAMES).startswith("It fits, but other jobs")
+    assert why_pending(kueue, submit(kueue, "a", 1), NAMES).startswith("The job fits, but other jobs")
     victims = [admit(kueue, "a", 1) for _ in range(2)]
     assert why_pending(kueue, submit(kueue, "a", 2), NAMES).endswith("reclaimWithinCohort is Never).")
     preemptor = submit(kueue, "a", 2, priority=1)
     for victim in victims:
-        assert "It fits after preemption, but" in why_pending(kueue, preemptor, NAMES)
+        assert "The job fits after preemption, but" in why_pending(kueue, preemptor, NAMES)
         victim.queue.preempt(victim)
-    assert why_pending(kueue, preemptor, NAMES).endswith("It waits for the eviction of 2 jobs.")
+    assert why_pending(kueue, preemptor, NAMES).endswith("The job waits for the eviction of 2 jobs.")
 
 
 def test_explanation_adds_up_the_pod_sets():
     kueue = scheduler(flavored({"x": 4}, ("gpu-slots",)))
     workload = add(kueue, {"gpu-slots": 1}, {"gpu-slots": 2}, {"gpu-slots": 2})
-    expected = "It needs 5 of gpu-slots in flavor x, but ClusterQueue a can never use more than 4."
+    expected = "The job needs 5 of gpu-slots in flavor x, but ClusterQueue a can never use more than 4."
     assert why_pending(kueue, workload, NAMES) == expected
 
 

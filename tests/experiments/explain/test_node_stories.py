@@ -34,15 +34,15 @@ def grown():
 def test_launched_node_names_its_pods_and_its_removal(grown):
     explanation = grown.explain(grown.frames.nodes["node"][1])
     assert " was launched at 10s by cluster-autoscaler (1 waiting pod" in explanation.answer
-    assert " by cluster-autoscaler (" in explanation.answer.partition("It was removed at")[2]
+    assert " by cluster-autoscaler (" in explanation.answer.partition("The node was removed at")[2]
     assert "not ready" not in explanation.answer
     assert explanation.details == (
-        "It joined at 1m 40s, in group g. Of the pods that were pending at its launch, it received b.",
+        "The node joined at 1m 40s, in group g. Of the pods that were pending at its launch, it received b.",
         "Over the run, it had 1 binding.",
     )
     events = explanation.history.to_numpy().tolist()
     assert (events[0], events[-1][1]) == ([10, "billing began in group g"], "left the cluster")
-    assert "It was removed" in grown.explain(explanation.name, events[-1][0]).answer
+    assert "The node was removed" in grown.explain(explanation.name, events[-1][0]).answer
 
 
 @pytest.mark.long
@@ -107,7 +107,7 @@ def test_node_without_an_autoscaler_has_its_own_events_only():
     run = k8slab.Simulation(nodes(2), pods(name=["a"], cpu=1, arrival_s=6), faults=faults, health=health).run(40)
     assert run.explain("n1").answer == (
         "Node n1 was in the cluster from the start. At the end of the run, its state was cordoned, and it held 0 pods. "
-        "Its taints were node.kubernetes.io/unschedulable."
+        "The node's taints were node.kubernetes.io/unschedulable."
     )
     assert run.explain("n1").history["event"][0].startswith("a drain of 0 pods began")
     ((time_s, event),) = run.explain("n0").history.to_numpy()
@@ -155,7 +155,7 @@ def test_drain_that_a_budget_holds_up_names_the_pods_until_it_ends():
     run = k8slab.Simulation(nodes(2), web, health=health).run(600)
     (held,) = run.frames.healing.query("action == 'refuse'")["pod"].unique()
     answer = run.explain("n0", at=200).answer
-    assert f"Its drain could not evict {held}: " in answer
+    assert f"The node's drain could not evict {held}: " in answer
     assert "few" in answer
     assert not any("Its drain" in run.explain("n0", at=at).answer for at in (30, 400))
 
@@ -168,5 +168,5 @@ def test_each_node_names_only_the_pods_that_hold_up_its_own_drain():
     run = k8slab.Simulation(nodes(3), web, health=health).run(100)
     pod_on = run.frames.pods.set_index("node")["pod"]
     for name in ("n0", "n1"):
-        assert f"Its drain could not evict {pod_on[name]}: " in run.explain(name).answer
+        assert f"The node's drain could not evict {pod_on[name]}: " in run.explain(name).answer
     assert "Its drain" not in run.explain("n2").answer

@@ -47,9 +47,9 @@ def preempted():
 @pytest.mark.long
 def test_single_wait_with_one_cause(overtaken):
     explanation = overtaken.explain("b")
-    assert explanation.answer == f"Pod b waited 1m 30s, from 10s to 1m 40s. It waited because {FULL}"
+    assert explanation.answer == f"Pod b waited 1m 30s, from 10s to 1m 40s. The pod waited because {FULL}"
     # Half of the wait has passed in the state that begins when c ends. The pod that arrived with b is not counted.
-    assert explanation.details[0].startswith("Full, for 1m 30s. At 30s: It requests 4 cores.")
+    assert explanation.details[0].startswith("Full, for 1m 30s. At 30s: The pod requests 4 cores.")
     assert (
         explanation.details[1] == "The wait ended at 1m 40s on n0, when a ended. Meanwhile, 1 pod arrived and started."
     )
@@ -65,8 +65,10 @@ def test_single_wait_with_one_cause(overtaken):
 @pytest.mark.long
 def test_pod_that_never_ran(overtaken):
     explanation = overtaken.explain("d")
-    assert explanation.answer.startswith("Pod d waited 2m 50s, from 30s to the end of the run. It waited because the")
-    assert explanation.answer.endswith("DaemonSet pods. It never ran.")
+    assert explanation.answer.startswith(
+        "Pod d waited 2m 50s, from 30s to the end of the run. The pod waited because the"
+    )
+    assert explanation.answer.endswith("DaemonSet pods. The pod never ran.")
     assert explanation.details[-1] == "The wait had not ended when the run did."
     assert history(explanation) == [(30, "arrived"), (30, "waited 2m 50s: too large")]
     assert overtaken.explain("d", 200).cause == "too large"
@@ -74,7 +76,7 @@ def test_pod_that_never_ran(overtaken):
 
 @pytest.mark.long
 def test_pod_without_a_wait(overtaken):
-    assert overtaken.explain("c").answer == "Pod c did not wait. It ran on n0 from 20s."
+    assert overtaken.explain("c").answer == "Pod c did not wait, and ran on n0 from 20s."
 
 
 @pytest.mark.parametrize(
@@ -106,7 +108,7 @@ def test_longest_of_several_waits_is_described(preempted):
     explanation = preempted.explain("low")
     assert explanation.answer == (
         "Pod low waited 3m 25s, in 2 waits. For 98 % of that time, it waited because later arrivals overtook it, by "
-        "their priority, their smaller size or the queue's order. At 2m 10s: It would have fit in place of high, "
+        "their priority, their smaller size or the queue's order. At 2m 10s: The pod would have fit in place of high, "
         "which arrived later but had a higher priority. At the same time, the nodes that it could use were full."
     )
     assert explanation.details[2] == "The longest wait ended at 5m 30s on n0, when high ended."
@@ -124,7 +126,7 @@ def test_longest_of_several_waits_is_described(preempted):
 
 @pytest.mark.long
 def test_victim_is_terminating_and_runs_at_the_end(preempted):
-    assert preempted.explain("low", 110).answer == "At 1m 50s, pod low was on n0, since 10s. It was terminating."
+    assert preempted.explain("low", 110).answer == "At 1m 50s, pod low was on n0, since 10s. The pod was terminating."
     assert preempted.explain("low", 1000).answer == "At 16m 40s, pod low was on n0, since 5m 30s."
 
 
@@ -132,7 +134,7 @@ def test_victim_is_terminating_and_runs_at_the_end(preempted):
 def test_preemptor_is_nominated_and_starts_when_its_victim_has_left(preempted):
     explanation = preempted.explain("high")
     assert explanation.details[:2] == (
-        "Preemption, for 30s. At 1m 40s: It was nominated to n0, and waited for low to stop.",
+        "Preemption, for 30s. At 1m 40s: The pod was nominated to n0, and waited for low to stop.",
         "The wait ended at 2m 10s on n0, when low left.",
     )
     assert [event for event in history(explanation) if "nominated" in event[1]] == [(100, "was nominated to n0")]
@@ -175,7 +177,7 @@ def test_constraint_is_named_behind_a_nominated_pod():
     workload = pods(name=["low", "high", "a"], cpu=[2, 4, 1], priority=[0, 9, 0], arrival_s=[0, 40, 45])
     run = k8slab.Simulation(nodes(1), replace(workload, specs=Codes.of([None, None, near]))).run(60)
     assert run.explain("a").answer.endswith(
-        "InterPodAffinity rejected the only node that it could otherwise use. It never ran."
+        "InterPodAffinity rejected the only node that it could otherwise use. The pod never ran."
     )
 
 
@@ -202,10 +204,10 @@ def queued():
 @pytest.mark.long
 def test_job_behind_the_head_of_the_queue(queued):
     explanation = queued.explain("c")
-    behind = "At 20s: It fit, but it was behind job g, which did not. Queue fcfs lets no job overtake."
+    behind = "At 20s: The job fit, but it was behind job g, which did not. Queue fcfs lets no job overtake."
     assert explanation.answer.endswith(f"although it fit. {behind}")
     assert explanation.details[:2] == (
-        f"Queue order, for 1m 20s. {behind} It was number 2 among the waiting jobs.",
+        f"Queue order, for 1m 20s. {behind} The job was number 2 among the waiting jobs.",
         "The wait ended at 1m 40s on n0, when a ended and job g started before it.",
     )
     assert explanation.rejection is None
@@ -214,10 +216,10 @@ def test_job_behind_the_head_of_the_queue(queued):
 @pytest.mark.long
 def test_gang_is_explained_as_a_whole(queued):
     explanation = queued.explain("g")
-    assert explanation.details[0].startswith("Full, for 1m 30s. At 20s: It requests 3 cores in 2 pods.")
+    assert explanation.details[0].startswith("Full, for 1m 30s. At 20s: The job requests 3 cores in 2 pods.")
     assert "message for its largest pod" in explanation.details[0]
     assert "those of job a (2 cores). In all, 3 pods were pending, with requests for 4 cores." in explanation.details[0]
-    assert explanation.details[0].endswith("It was number 1 among the waiting jobs.")
+    assert explanation.details[0].endswith("The job was number 1 among the waiting jobs.")
     assert explanation.details[1] == "The wait ended at 1m 40s on n0, when a ended."
     assert history(explanation)[0] == (10, "2 pods arrived")
 

@@ -30,8 +30,8 @@ def rescale(scaled):
 def test_whole_run_shows_the_decision_with_the_most_replicas(scaled):
     explanation = scaled.explain("web")
     assert explanation.answer.startswith(
-        "At the end of the run, Deployment web had 3 pods on nodes, of 3 desired. It was rescaled 1 time, between 2 "
-        "and 3 replicas. At "
+        "At the end of the run, Deployment web had 3 pods on nodes, of 3 desired. The Deployment was rescaled "
+        "1 time, between 2 and 3 replicas. At "
     )
     assert explanation.answer.endswith("its autoscaler scaled it from 2 to 3 replicas.")
     assert explanation.details[0] == (
@@ -102,7 +102,7 @@ def test_waits_of_the_pods_of_a_workload():
     run = k8slab.Simulation(nodes(1), [others, web], updates=[sim.WorkloadUpdate("web", at=10, replicas=2)]).run(200)
     last = run.frames.pod_intervals["pod"].iloc[-1]
     longest = f"in total, by cause: full (100 %). The longest wait, 1m 30s, was that of {last}."
-    assert run.explain("web").details[-1] == f"Its pods waited 1m 50s {longest}"
+    assert run.explain("web").details[-1] == f"The workload's pods waited 1m 50s {longest}"
     assert run.explain("web", 10).details[-1] == f"The pods that were pending then waited 1m 50s {longest}"
     assert not any("waited" in text for text in run.explain("web", 9).details)
     later = run.explain("web", 30)
@@ -111,7 +111,7 @@ def test_waits_of_the_pods_of_a_workload():
         f"At 30s, Deployment web had 1 pending pod. {last} was waiting because the cluster was full: the matching "
         "nodes could not hold the waiting pods, however they were packed. "
         "That describes one moment: another policy may prevent the backlog, so try remedies(). "
-        "It had 1 pod on nodes and 1 pending, of 2 "
+        "The Deployment had 1 pod on nodes and 1 pending, of 2 "
         "desired. At 10s, a WorkloadUpdate scaled it from 0 to 2 replicas."
     )
     assert later.history.to_numpy().tolist() == [[10, "a WorkloadUpdate scaled it from 0 to 2 replicas"]]

@@ -29,7 +29,7 @@ def test_quota_is_named_while_it_rejects_pods():
     updates = [sim.WorkloadUpdate("api", at=100, replicas=3), sim.WorkloadUpdate("api", at=300, replicas=2)]
     result = run(namespaces=quota("2"), updates=updates)
     assert said(result, 99) == HEALTHY
-    assert said(result, 100).startswith(f"{REJECTED} It had 2 pods on nodes, of 3 desired.")
+    assert said(result, 100).startswith(f"{REJECTED} The Deployment had 2 pods on nodes, of 3 desired.")
     assert said(result, 300).startswith(HEALTHY)
 
 
@@ -38,7 +38,7 @@ def test_quota_is_named_while_it_rejects_the_surge_of_a_rollout():
     other = pods(name=["other"], cpu=1, duration_s=200)
     result = run(other, namespaces=quota("3"), updates=[sim.WorkloadUpdate("api", at=100, restart=True)])
     assert said(result, 199).startswith(
-        f"{REJECTED} It had an unfinished rollout of revision 2, which began at 1m 40s."
+        f"{REJECTED} The Deployment had an unfinished rollout of revision 2, which began at 1m 40s."
     )
     assert said(result) == HEALTHY
     events = [event.partition(":")[0] for event in result.explain("api").history["event"]]
@@ -49,7 +49,9 @@ def test_quota_is_named_while_it_rejects_the_surge_of_a_rollout():
 def test_rollout_is_stuck_from_its_deadline_until_it_goes_on():
     result = run(updates=[sim.WorkloadUpdate("api", at=100, startup=700)], until=2000)
     rollout = "rollout of revision 2, which began at 1m 40s"
-    assert said(result, 699).startswith(f"had an unfinished {rollout}. It had 1 unready pod, still starting (api-2).")
+    assert said(result, 699).startswith(
+        f"had an unfinished {rollout}. The Deployment had 1 unready pod, still starting (api-2)."
+    )
     assert said(result, 700).startswith(f"had a stuck {rollout} and exceeded its progress deadline at 11m 40s.")
     assert said(result, 900).startswith(f"had an unfinished {rollout}.")
     assert said(result) == HEALTHY
@@ -124,7 +126,7 @@ def test_oom_kills_are_counted_for_their_workload_until_the_time_asked():
 @pytest.mark.long
 def test_job_is_failed_from_its_last_pod_on():
     result = run(sim.Job("etl", durations="1h", backoff_limit=1, **HUNGRY), usage="workloads", until=300)
-    failed = "Job etl had failed: the Job has reached its backoffLimit. It had 2 OOM kills so far"
+    failed = "Job etl had failed: the Job has reached its backoffLimit. The Job had 2 OOM kills so far"
     first_ns, last_ns = result.frames.healing.query("reason == 'OOMKilled'")["time_ns"]
     assert failed in result.explain("etl").answer
     assert failed in result.explain("etl", f"{last_ns}ns").answer

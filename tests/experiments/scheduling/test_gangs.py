@@ -50,7 +50,7 @@ def test_running_pods_count_toward_the_minimum():
 
 def test_explanation_names_the_gang():
     placement = k8slab.schedule(NODES, pods())
-    assert "Its gang needs 6 pods at once" in placement.explain("train-0").text
+    assert "The pod's gang needs 6 pods at once" in placement.explain("train-0").text
     assert placement.evaluate(0).chosen == -1
     assert "gang" not in k8slab.schedule(NODES, pods(4)).explain("web-0").text
 

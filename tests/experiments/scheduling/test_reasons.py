@@ -24,7 +24,7 @@ def test_schedule_command_gives_reasons(tmp_path, monkeypatch):
     (tmp_path / "pods.csv").write_text(GANG)
     result = CliRunner().invoke(app, ["schedule", "--cluster", "nodes.csv", "--workload", "pods.csv"])
     assert pd.read_csv(io.StringIO(result.stdout), keep_default_na=False)["reason"].tolist() == [
-        *["Its gang needs 3 pods at once, and fewer fit. 2/2 nodes are available."] * 3,
+        *["The pod's gang needs 3 pods at once, and fewer fit. 2/2 nodes are available."] * 3,
         "0/2 nodes are available: 2 Insufficient memory.",
     ]
 

@@ -90,9 +90,13 @@ LIMITED = container("main", {"cpu": "1", "memory": "2Gi"}, {"cpu": "1", "memory"
             {"memory": [series([3 * GIB], pod=POD, container="main")]},
             "a limit in the dump, in shop/cart (container main)",
         ),
-        (None, {"cpu": [series([20, 50, 80], pod=POD)]}, "of at most 8 cores. It keeps rising"),
-        (None, {"memory": [series([64 * GIB], pod=POD)]}, "of at most 32 GiB. It may be a sum"),
-        ([container("main", {GPU: "1"}, {GPU: "1"})], {"gpu": [series([9], pod=POD)]}, "It may be a percentage"),
+        (None, {"cpu": [series([20, 50, 80], pod=POD)]}, "of at most 8 cores. The series keeps rising"),
+        (None, {"memory": [series([64 * GIB], pod=POD)]}, "of at most 32 GiB. The series may be a sum"),
+        (
+            [container("main", {GPU: "1"}, {GPU: "1"})],
+            {"gpu": [series([9], pod=POD)]},
+            "The series may be a percentage",
+        ),
     ],
 )
 def test_usage_above_a_limit_or_the_capacity_is_doubted(containers, results, expected):

@@ -70,7 +70,7 @@ def _caveats(row: Row, found: RunRemedies) -> list[str]:
     seeds = counted(row.further_seeds, "further seed")
     sentences = []
     if not row.seed_check:
-        sentences.append("It was tested with one seed only.")
+        sentences.append("The remedy was tested with one seed only.")
     elif row.seed_check == SeedCheck.CONFIRMED:
         sentences.append(f"On {seeds}, it removes {range_text(row)}.")
     elif row.seed_check == SeedCheck.OTHER_SUBJECT:

@@ -39,8 +39,8 @@ def bound_note(comparison: Comparison) -> str:
     bound = comparison.bound
     return (
         f"{bound.sense.capitalize()} bound on {label_of(bound.metric)}: {number(bound.metric, bound.value)}, from "
-        f"{bound.method}. It considers only resources, so the optimum may be closer than a gap suggests. Gaps are in "
-        "percent of the bound."
+        f"{bound.method}. The bound considers only resources, so the optimum may be closer than a gap suggests. "
+        "Gaps are in percent of the bound."
     )
 
 

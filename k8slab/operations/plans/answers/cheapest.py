@@ -240,7 +240,7 @@ class CheapestNodesPlan(Plan):
         nodes = counted(len(self._new_nodes), "node")
         request = Comment(
             f"Create the {nodes} of the table, each with the labels and taints of the node that it is like. "
-            "The script waits for them. Its counts include the existing nodes that match."
+            "The script waits for them. The script's counts include the existing nodes that match."
         )
         creation: list[Step] = [request, AwaitNodes(self.awaited)] if self.creates_nodes else []
         drain = migration_steps(self.drain_order or self.replaced, self.nodes_of_manual_moves)

@@ -55,8 +55,8 @@ def _about_platforms(original: Settled, new: NodeColumns) -> Iterator[Notice]:
 def _about_autoscaler(original: Settled) -> Iterator[Notice]:
     if caveats.node_autoscaler(original.baseline.dump):
         message = (
-            "The cluster's node autoscaler is left out. It may remove new nodes that are still empty, or launch other "
-            "types, so pause it or limit it to the plan's types."
+            "The cluster's node autoscaler is left out. That autoscaler may remove new nodes that are still empty, or "
+            "launch other types, so pause it or limit it to the plan's types."
         )
         yield Notice("node-autoscaler", message)
 

@@ -69,7 +69,7 @@ def describe_decisions(table: pd.DataFrame) -> list[str]:
         else:
             sentences.append(f"Kueue {_VERBS[row.decision]} {row.workload}. {row.reason}")
     if len(table) > _MAX_NAMED:
-        sentences.append(f"It decides on {counted(len(table) - _MAX_NAMED, 'other workload')} too.")
+        sentences.append(f"Kueue decides on {counted(len(table) - _MAX_NAMED, 'other workload')} too.")
     return sentences
 
 

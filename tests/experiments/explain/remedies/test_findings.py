@@ -71,7 +71,7 @@ def test_new_notices_and_reused_names_are_reported(run):
 
 
 WAIT = "the wait of pod a (1m 40s)"
-ONE_SEED = "It was tested with one seed only."
+ONE_SEED = "The remedy was tested with one seed only."
 
 
 @pytest.mark.parametrize(

@@ -310,7 +310,7 @@ def test_first_five_decisions_get_a_sentence_each():
     ]
     assert describe_decisions(decisions_table(decisions)) == sentences
     longer = describe_decisions(decisions_table([*decisions, *decisions[:2]]))
-    assert longer == [*sentences, "It decides on 2 other workloads too."]
+    assert longer == [*sentences, "Kueue decides on 2 other workloads too."]
     assert describe_decisions(decisions_table()) == []
 
 

@@ -40,7 +40,7 @@ def test_stuck_rollout_names_its_cause_the_serving_pods_and_a_remedy_that_works(
     assert answer.workloads.to_numpy().tolist() == [["default/web", 3, 3, "stuck", 3, 3, 3, 3, False]]
     assert answer.text.startswith("The rollout of default/web is stuck: a new pod stays Pending (0/3 nodes")
     assert "3 pods still serve: default/web-5d9-0, " in answer.text
-    assert "It finishes with maxUnavailable: 1." in answer.text
+    assert "The rollout finishes with maxUnavailable: 1." in answer.text
     strategy = {"rollingUpdate": {"maxUnavailable": 1}}
     fixed = cluster.apply(manifest("Deployment", "web", release(affinity=APART), replicas=3, strategy=strategy))
     assert fixed.ok
