@@ -212,8 +212,7 @@ def test_speedup_over_event_loop(model):
     assert run.frames.pods["node"].tolist()[:BASELINE_PODS] == [names[row] for row in pods.chosen]
     check_answer(pods.chosen)
     if model is simpy_model:
-        case = f"Simulate {BASELINE_PODS:,} arrivals and completions on 5,000 nodes"
-        case += " (their share of the time of a simulated day)"
+        case = f"Simulate a day of arriving and finishing pods on 5,000 nodes, per {BASELINE_PODS:,} pods"
         publish_against(
             "SimPy with NumPy",
             case,
