@@ -16,7 +16,7 @@ ROW_COUNT = "The number of rows in `frames."
 def section(group: MetricGroup) -> str:
     if all(metric.meaning.startswith(ROW_COUNT) for metric in group.metrics):
         names = ", ".join(f"`{metric.name}`" for metric in group.metrics)
-        rule = "Each counts the rows of one frame. For example, `events_told` equals `len(run.frames.events)`."
+        rule = "`X_told` is the number of rows in `run.frames.X`, so it shows how much happened of that kind."
         return f"## {group.title}\n\n{group.runs} {rule}\n\nThey are {names}."
     rows: list[list[Metric]] = []
     for metric in group.metrics:

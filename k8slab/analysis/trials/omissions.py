@@ -7,6 +7,9 @@ A mean can lack four things, each with its own words:
   unknown and the outage is `left_out`.
 - A *job* is `stranded` if a run to completion gave up on it. It has no completion time.
 - A *workflow* is `omitted` if it is too large for the cluster.
+
+A variant is not ranked in the times of jobs if it strands more jobs than its rival, or in the times of workflows if the
+two omit different workflows. A run without an outage has no time to recover, and is not `lost`.
 """
 
 from dataclasses import dataclass

@@ -154,7 +154,13 @@ _PODS: Final = (
         "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
     ),
     Metric("waiting_mean", "mean pending pods", "pods", "The number of pending pods, averaged over time"),
-    Metric(BACKLOG_GROWS, "growing backlog", "flag", "1 if the waiting work grew until the arrivals ended"),
+    Metric(
+        BACKLOG_GROWS,
+        "growing backlog",
+        "flag",
+        "1 if the cluster is overloaded: the waiting work (requests times run time) kept growing until the last "
+        "arrival",
+    ),
 )
 
 _UTILIZATION: Final = (
@@ -433,8 +439,9 @@ _USAGE: Final = (
         OVERLOADED,
         "overloaded nodes",
         "percent",
-        "The share of occupied node time in which the demand for CPU or memory, capped by limits, was above the "
-        "physical size. Only if the cluster states an overcommit ratio, which may be 1. Not with a `call_graph`.",
+        "The share of time in which a node's pods demanded more CPU or memory than it physically has, with demand "
+        "capped by limits. Empty nodes do not count. Only if nodes have an overcommit ratio, as from "
+        "`Cluster.with_overcommit`; it may be 1. Not with a `call_graph`.",
         noun="share of overloaded nodes",
         guardrail=Guardrail(
             "overloaded nodes",
@@ -542,8 +549,8 @@ _JOBS: Final = (
         "mean finish-time fairness",
         "ratio",
         "JCT divided by the time that the job would take on an equal share of the cluster (Mahajan et al., NSDI 2020). "
-        "Above 1 is worse than an equal share. With 10 jobs on average, a job that needs 20 % of the cluster gets "
-        "half of that, and so would take twice its `duration_s`.",
+        "Above 1 is worse than an equal share. For example, among 10 jobs an equal share is 10 % of the cluster. If a "
+        "job needs 20 %, its JCT is divided by twice its `duration_s`.",
     ),
     Metric("finish_time_fairness_max", "worst finish-time fairness", "ratio", "The maximum of the same quantity"),
     _count(
@@ -571,8 +578,8 @@ _JOBS: Final = (
         "useful_work_percent",
         "useful work",
         "percent",
-        "The share of the jobs' GPU time, or else CPU time, that remains without overhead, lost work, and the time for "
-        "which a failed job still held its nodes",
+        "The share of the jobs' GPU time that was useful. The rest is overhead, lost work, and time in which a failed "
+        "job still held its nodes. If the jobs use no GPUs, their CPU time counts instead.",
         direction=HIGHER,
     ),
 )
