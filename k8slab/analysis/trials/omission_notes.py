@@ -1,4 +1,25 @@
-"""The notes that say what the means of a metric leave out, or count in a special way. `omissions` defines the terms."""
+"""The notes that say what the means of a metric leave out, or count in a special way.
+
+An experiment runs each *variant*, such as a policy, once for each seed, and reports a mean for each variant. The notes
+are written from the metric's `Omissions`, whose arrays have a row for each variant and a column for each seed.
+
+These arrays are masks of runs:
+
+runs     : the runs that belong to a mean, whether or not they have a value
+used     : those with a finite value, which the mean averages
+missing  : those whose value is NaN, although there was something to measure
+infinite : those whose value is infinite
+lost     : those that should have a value and lack it: the missing, the infinite and the failed runs
+
+These arrays hold a count for each run:
+
+unfinished : the outages that the end of the run cut short. They count with their elapsed time, if that is known
+left_out   : those of the unfinished outages whose elapsed time is unknown, and which the value therefore leaves out
+spurious   : the outages that a false alarm caused
+stranded   : the jobs that the run gave up on, and that therefore have no completion time
+
+`means` has the mean of each variant. `real_means` has the mean without false alarms, or NaN if that is the same.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -17,10 +38,10 @@ _MAX_NAMED: Final = 3
 
 
 def omission_cautions(trials: Trials, metrics: Iterable[str]) -> list[str]:
-    """Return the `omission_notes` for a table with these metrics, whose variants are named by their keys."""
-    keys = trials.built_keys
+    """Return the notes for a whole table: the `omission_notes` of each of its metrics."""
+    keys = trials.built_keys  # one row for each variant, with the columns that name it
     names = [", ".join(cells) for cells in key_cells(keys)]
-    if trials.pairwise:  # The values of a grid need the names of their parameters.
+    if trials.pairwise:  # This is a sweep, whose values mean nothing without the names of their parameters.
         names = list(map(readable_combination, keys.astype(object).to_dict("records")))
     return [note for metric in metrics for note in omission_notes(trials, metric, names.__getitem__)]
 
@@ -40,8 +61,8 @@ class _NoteWriter:
 
     def __init__(self, trials: Trials, metric: str, name_variant: Callable[[int], str]) -> None:
         self._trials = trials
-        self._record = trials.record(metric)
-        self._subject = self._record.subject
+        self._record = trials.record(metric)  # the definition of the metric, with its name and unit
+        self._subject = self._record.subject  # the words for the metric in a sentence
         self._omissions = trials.omissions(metric)
         self._name_variant = name_variant
 
@@ -52,6 +73,7 @@ class _NoteWriter:
         longest_column = trials.column("workflow_jct_max")
         if not (unfinished_column and longest_column and self._record.name.startswith("workflow_jct_")):
             return []
+        # Metrics are floats, with NaN for an unused run. Rounding up keeps any positive value from becoming 0.
         unfinished = np.ceil(np.nan_to_num(trials.used_values(unfinished_column))).astype(np.int64)
         # A run that was not cut off by a time limit gives its unfinished workflows an infinite time.
         has_given_up = trials.omissions(longest_column).infinite
@@ -63,6 +85,8 @@ class _NoteWriter:
             notes.append(f"The run's end left {workflows} unfinished. Such a workflow counts with its elapsed time.")
         if abandoned.any():
             notes.append(f"In the end, {self._count_per_run(abandoned, 'workflow')} never completed.")
+        # Times are not comparable if runs skip different workflows as too large. The first mask has the runs that
+        # measure fewer workflows than another variant, and the second those that skip a different set of them.
         omits_workflows = trials.omits_workflows | self._omissions.omits_other_workflows
         if omits_workflows.any():
             variants = self._with_variants(omits_workflows.sum(axis=1))
@@ -83,6 +107,7 @@ class _NoteWriter:
             return []
         omissions = self._omissions
         notes = []
+        # There is one note on unfinished outages. If any are left out, it counts only those, and otherwise all.
         is_left_out = bool(omissions.left_out.any())
         by_variant = (omissions.left_out if is_left_out else omissions.unfinished).sum(axis=1)
         if total := int(by_variant.sum()):
@@ -92,6 +117,7 @@ class _NoteWriter:
             notes.append(sentence(f"{self._subject} {treatment}"))
         if omissions.spurious.any():
             notes.append(self._false_alarm_note())
+        # A run that has no value, and should have none, had no outage to measure: it never lost a replica.
         # The cells of a table count these runs as left out, so the reader needs the reason.
         has_mean = omissions.used.any(axis=1)
         without_outage = (omissions.runs & ~omissions.used & ~omissions.lost).sum(axis=1) * has_mean
@@ -106,6 +132,7 @@ class _NoteWriter:
         total = int(omissions.spurious.sum())
         recoveries = "1 recovery" if total == 1 else f"{total:,} recoveries"
         opening = f"{self._subject} includes {recoveries} from false alarms"
+        # By variant, how far the false alarms move the mean.
         shifts = np.nan_to_num(np.abs(omissions.real_means - omissions.means))
         most_shifted = [one for one in np.argsort(-shifts, kind="stable")[:_MAX_NAMED].tolist() if shifts[one]]
         if not most_shifted:
@@ -113,7 +140,8 @@ class _NoteWriter:
         means = []
         for variant in most_shifted:
             name = self._name_variant(variant)
-            means.append(level(self._record, omissions.real_means[variant]) + (f" with {name}" if name else ""))
+            mean_with_unit = level(self._record, omissions.real_means[variant])
+            means.append(mean_with_unit + (f" with {name}" if name else ""))
         return sentence(f"{opening}. Without them, the mean is {joined(means)}")
 
     def missing_value_note(self) -> str:
@@ -137,7 +165,10 @@ class _NoteWriter:
         return f"{limit}{counted(int(counts.max()), noun)}{per_run}{self._with_variants(counts.sum(axis=1))}"
 
     def _with_variants(self, count_by_variant: Ints) -> str:
-        """Return " with" and the variants whose count is not zero, the largest count first; empty without names."""
+        """Return " with" and the variants whose count is not zero, the largest count first; empty without names.
+
+        At least one count must be positive.
+        """
         by_count = np.argsort(-count_by_variant, kind="stable").tolist()
         names = [self._name_variant(variant) for variant in by_count if count_by_variant[variant]]
         # A list of combinations of several parameters would be hard to read.

@@ -110,7 +110,7 @@ class IntervalAccounts(WorkAccounts):
         work_ns = self._kubelets.lifetime(settled.pod)
         self._pod_done[settled.pod] = work_ns
         self.done_ns[settled.job] = work_ns
-        if self._interval_ns is not None:  # Jobs take periodic checkpoints.
+        if self._interval_ns is not None:  # This is the time between periodic checkpoints.
             work_per_checkpoint_ns = max(self._interval_ns, 1)  # 0 means that all work is saved at once
             write_ns = self.checkpoints.cost_ns
             running_ns = held_ns[index_of_event[is_settled]] - self._start_cost_ns
@@ -127,7 +127,7 @@ class IntervalAccounts(WorkAccounts):
         return np.asarray(is_settled)
 
     def export_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
-        """Write the saved work and the end of jobs whose pods are all alike to two columns, int64[J]."""
+        """Write the saved work and the end of jobs whose pods are all alike to two columns with a row for each job."""
         first_pods = self.table.leaders(jobs)
         saved_ns[jobs] = self._pod_saved[first_pods]
         end_ns[jobs] = self._pod_end[first_pods]
@@ -136,7 +136,7 @@ class IntervalAccounts(WorkAccounts):
         """Continue after a compiled loop that has updated the columns.
 
         jobs             : the jobs that the loop has changed, except for jobs that both arrived and ended during it
-        saved_ns, end_ns : int64[J]  the columns of `export_work`, as the loop has left them
+        saved_ns, end_ns : the columns of `export_work`, as the loop has left them
         """
         self._seen = self._state.version
         self.grow()

@@ -13,7 +13,7 @@ from k8slab.domain.ports.state import is_in_start_delay
 
 
 class RemainingTimes(WorkAccounts):
-    """The predictions of `JobProgress`. They read these attributes of `WorkAccounts`, and change none.
+    """The predictions of `JobProgress`. They read these attributes of `WorkAccounts`, and change no job's values.
 
     since_ns    : by job, the time up to which its accounts are complete
     resume_ns   : by job, the time from which it does work. NEVER if it cannot, as after a fault of its node
@@ -32,7 +32,7 @@ class RemainingTimes(WorkAccounts):
         self.grow()  # New pods need rows in the columns.
         state = self._state
         jobs = self.table.jobs_of(pod_rows)
-        done_ns = self._pod_done[pod_rows]
+        done_ns = self._pod_done[pod_rows]  # a copy, which is changed below
 
         # Find the speed of each pod. `self.speed` has only the jobs that the accounts know to be running.
         is_bound = state.pod_node[pod_rows] >= 0
