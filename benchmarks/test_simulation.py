@@ -212,7 +212,7 @@ def test_speedup_over_event_loop(model):
     assert run.frames.pods["node"].tolist()[:BASELINE_PODS] == [names[row] for row in pods.chosen]
     check_answer(pods.chosen)
     if model is simpy_model:
-        case = f"Simulate a day of arriving and finishing pods on 5,000 nodes, per {BASELINE_PODS:,} pods"
+        case = f"Simulate pods that arrive and finish on 5,000 nodes: the mean time for {BASELINE_PODS:,} pods"
         publish_against(
             "SimPy with NumPy",
             case,

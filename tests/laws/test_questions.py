@@ -63,16 +63,21 @@ def assert_rounds(text, values):
 
 
 def assert_levels_belong_to_the_named_variants(finding, means_by_key, baseline):
-    """Check each "X against Y" against the variant that its sentence names, and the baseline in the same condition."""
+    """Check each quoted mean against the variant that its sentence names, in the condition that the finding names."""
     names = "|".join(re.escape(key[0]) for key in sorted(means_by_key, key=lambda key: -len(key[0])))
-    for pair in re.finditer(rf"({NUMBER}) against ({NUMBER})(?: at load=(\d))?", finding):
-        before = finding[: pair.start()]
-        name = re.findall(rf"with (?:design=)?({names})(?![\w-])", before)[-1]
-        condition = [pair[3]] if pair[3] else re.findall(r"at load=(\d)", before)[-1:]
-        for variant, level in (name, pair[1]), (baseline, pair[2]):
-            assert float(level.replace(",", "")) == pytest.approx(means_by_key[variant, *condition], rel=0.0051)
-    for name, level in re.findall(rf"est with ({names}), at ({NUMBER})", finding):
-        assert float(level.replace(",", "")) == pytest.approx(means_by_key[name,], rel=0.0051)
+    variant = rf"(?:design=)?({names})(?![\w-])"
+    level = rf"({NUMBER})(?: %)?"
+    condition = re.findall(r"^At load=(\d)", finding)
+    for pair in re.finditer(rf", against {level} with {variant}", finding):
+        assert pair[2] == baseline
+        assert_rounds(pair[1], [means_by_key[baseline, *condition]])
+    patterns = [
+        rf"(?:higher|lower|different) with {variant}: {level}[,.]\s",
+        rf"{variant} has the \w+est [^:]*: {level}[,.]\s",
+        rf"{variant} is second, with {level}[ .]",
+    ]
+    for name, value in (found for pattern in patterns for found in re.findall(pattern, finding)):
+        assert_rounds(value, [means_by_key[name, *condition]])
 
 
 def plain(text):
@@ -153,17 +158,15 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     assert drawn_values(differences, kind) == pytest.approx(sorted(expected["difference"]), abs=1e-6)
     plt.close(levels.figure)
 
-    opening, finding, *_ = result.text.splitlines()
+    finding = result.text.splitlines()[0]
     if ranked := re.match(rf"[^.]* is (\w+) with (\w+) than with {name} in (\d+) of \d+ samples", finding):
         side, queue, count = ranked.groups()
         assert result.ranking(metric=metric).set_index("queue").loc[queue, side] == int(count)
     else:
-        assert re.match(rf"Against (design=)?{name}, ", opening)
-        is_found = expected["distinguishable"].any() or "Averaged over" in finding
-        assert is_found == bool(
-            re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in opening + finding
-        )
-        assert_levels_belong_to_the_named_variants(finding.partition("Averaged over")[0], means_by_key, name)
+        assert name in finding
+        has_direction = bool(re.search(r"\b(higher|lower) with|has the (high|low)est", finding))
+        assert expected["distinguishable"].any() == (has_direction and "may be chance" not in finding)
+        assert_levels_belong_to_the_named_variants(finding, means_by_key, name)
     assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 
     assert original.text == before

@@ -1,6 +1,12 @@
 """What a text reports about one metric: one difference from the baseline, and the variants that come close to the top.
 
 This module only chooses variants, by the verdicts that tables and `differences()` also read. `findings` has the words.
+
+A variant is one setting of an experiment, such as a policy. A sweep repeats its variants under several conditions, such
+as loads, and each condition has its own baseline. A metric's direction says which values are better: higher ones, lower
+ones, or those nearest to ZERO. A metric may have none. A `Contrast` holds each variant's difference from its baseline,
+and that difference's `Clarity`. From the least to the greatest, its values are SIGNIFICANT, UNTESTED, UNCLEAR, EQUAL
+and NOT_RANKED, so a greater value supports a weaker claim. The first two count as clear.
 """
 
 import math
@@ -54,6 +60,7 @@ def standing_of(contrast: Contrast, ranking: Sequence[str] = (), *, is_brief: bo
         return Standing(quoted, top=quoted)
     baseline = int(contrast.baselines[quoted])
     top = baseline if contrast.direction and not _beats_baseline(contrast, quoted, ranking) else quoted
+    # The variants of one condition are those that share a baseline.
     peers = np.flatnonzero(contrast.baselines == baseline).tolist()
     if is_brief or len(peers) < _MIN_FOR_A_RANKING:
         return Standing(quoted, top, reversal=_reversal(contrast, quoted))
@@ -68,19 +75,34 @@ def standing_of(contrast: Contrast, ranking: Sequence[str] = (), *, is_brief: bo
     unclear = {one for one in rivals if against_top.clarity(one) > contrast.clarity(quoted)}
     if top != baseline:
         unclear.update(_within_luck(against_top, top, rivals))
+    # The baseline is left out, because the finding itself gives its difference.
     close = [one for one in rivals if one in unclear and one not in (*equal, baseline)]
 
     is_ahead = bool(rivals) and not equal and not close and costs[top] < costs[rivals[0]]
     runners_up = [one for one in rivals if is_ahead and math.isclose(costs[one], costs[rivals[0]])]
+    # The ranking can name variants that have no value in this metric.
     has_all_variants = not unranked and set(ranking) <= set(contrast.names)
+    # The value that is nearest to zero need be neither the highest nor the lowest, which is what `is_best` claims.
     is_best = is_ahead and has_all_variants and contrast.direction != ZERO
     if is_best and top == baseline:
         quoted = runners_up[0]  # The lead of a winner is that over the next variant, and not over the worst.
-    return Standing(quoted, top, is_best, runners_up, equal, close, unranked, _reversal(contrast, quoted))
+    return Standing(
+        quoted,
+        top,
+        is_best=is_best,
+        runners_up=runners_up,
+        equal=equal,
+        close=close,
+        unranked=unranked,
+        reversal=_reversal(contrast, quoted),
+    )
 
 
 def _precedence(contrast: Contrast, variant: int, ranking: Sequence[str]) -> tuple[float, ...]:
-    """Return the sort key of a difference: the clearest comes first, then a win, and then the largest."""
+    """Return the sort key of a difference: the clearest comes first, then a win, and then the largest.
+
+    Keys of different lengths never need comparing beyond their first item, because they differ in clarity.
+    """
     clarity = contrast.clarity(variant)
     size = abs(np.nan_to_num(contrast.gap(variant)))
     if clarity is Clarity.UNCLEAR:  # The reader needs to know how large a difference may still be.
@@ -89,7 +111,7 @@ def _precedence(contrast: Contrast, variant: int, ranking: Sequence[str]) -> tup
     false_alarms = contrast.trials.omissions(contrast.metric).spurious
     is_distorted = bool(false_alarms[contrast.baselines == contrast.baselines[variant]].any())
     if not contrast.is_clear(variant) or not _beats_baseline(contrast, variant, ranking):
-        return clarity, math.inf, is_distorted, -size
+        return clarity, math.inf, is_distorted, -size  # The infinite place puts it after every win.
     place = ranking.index(contrast.names[variant]) if contrast.names[variant] in ranking else 0
     costs = _costs(contrast)
     return clarity, place, is_distorted, costs[variant] - costs[contrast.baselines[variant]]

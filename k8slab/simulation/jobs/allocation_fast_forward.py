@@ -1,4 +1,7 @@
-"""Fast-forward a queue with an allocation function, which the loop of preemptive queues calls in each time step.
+"""Fast-forward a queue with an allocation function, which a compiled loop calls in each time step.
+
+The loop is that of preemptive queues. A pass is the decision of one time step about which jobs run. To load the loop is
+to copy the cluster state into its arrays, which a `Loaded` holds.
 
 Invariant. The function gets the same calls, and the run has the same results, as step by step.
 
@@ -110,6 +113,7 @@ class AllocationFastForwarder(PreemptiveFastForwarder):
         return allocator
 
     def fast_forward(self, before_ns: int, limits: IntervalLimits) -> bool:
+        """Simulate the time steps before `before_ns`, if the loop is likely to pay. Return False if none was."""
         allocator = self._allocator
         if allocator.passes < PASSES_PER_LOAD * (allocator.passes_with_state + 1):
             return False
@@ -118,25 +122,29 @@ class AllocationFastForwarder(PreemptiveFastForwarder):
         return super().fast_forward(before_ns, limits)
 
     def _advance(self, loaded: Loaded, before_ns: int) -> bool:
+        """Run the loop with the allocator as its callback, and apply its events. Return False if it made no step."""
         allocator = self._allocator
         max_steps = preemptive_fast_forward.MAX_STEPS
-        # An interpreted call may be stopped and repeated, which would call the user's function twice.
+        # Other kernels run as Python until they are compiled. Such a call can be stopped and repeated, which would call
+        # the user's function twice. So this one is compiled once the passes without it have lost enough time.
         saving_s = min(allocator.passes, _PASSES_PER_CHECK) * _SAVING_PER_PASS_S
         if not is_worth_calling(preemptive_loop.advance, (*loaded, before_ns, max_steps), saving_s):
             self._checked_at = allocator.passes
             return False
         counts = loaded.loop.state.counts
         answer = loaded.queue.answer
-        call = _LoopCall(loaded, self._progress, partial(self._apply, loaded, loaded.active_jobs.copy()))
+        active_before = loaded.active_jobs.copy()
+        call = _LoopCall(loaded, self._progress, apply_events=partial(self._apply, loaded, active_before))
         answer.counts[UNPLACED] = 0
         allocate = Callback(partial(call.make_pass, allocator))
         preemptive_loop.advance(*loaded._replace(allocate=allocate), before_ns, max_steps)
-        if counts[loop_state.NOW] < 0:
+        if counts[loop_state.NOW] < 0:  # The time of the last step. Without a step, nothing has happened.
             return False
         allocator.unplaced += answer.counts.item(UNPLACED)
+        # Before each pass, the loop sets CHANGES to -1. `make_pass` replaces that with the size of its answer.
         has_answered = call.has_left or answer.counts[CHANGES] >= 0
         call.leave()
-        if error := call.error or self._error:
+        if error := call.error or self._error:  # The second is that of a speed function.
             raise error
         if not has_answered:  # Only Ctrl-C can end `make_pass` before its `try`.
             raise KeyboardInterrupt
@@ -156,6 +164,7 @@ class AllocationFastForwarder(PreemptiveFastForwarder):
 
 
 def _arrivals_of_last_step(loaded: Loaded) -> Ints:
+    """Return the pods that arrived in the loop's last step. Those that still wait after its pass get an event."""
     events = loaded.loop.events
     step = slice(loaded.queue.answer.counts[FIRST_ARRIVAL], loaded.loop.state.counts[loop_state.EVENTS])
     return events.pod[step].compress(events.event_type[step] == ADDED)
@@ -165,7 +174,8 @@ def allocation_fast_forwarder(
     world: World, scheduler: JobScheduler, service: PlacementService
 ) -> PreemptiveFastForwarder | None:
     """Return the fast-forwarder of a world with an allocation function, or None if the run must go step by step."""
-    # Loading the loop evaluates the order once more, and the work that a workflow has left is read from the journal.
+    # Loading the loop would give a user's order an extra call. The work that a workflow has left is read from the
+    # journal, which is behind the loop.
     if scheduler.parts.queue.order is not submit_time or world.jobs.workflows.exist:
         return None
     return preemptive_fast_forwarder(world, scheduler, service, AllocationFastForwarder)
