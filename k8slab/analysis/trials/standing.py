@@ -80,7 +80,7 @@ def standing_of(contrast: Contrast, ranking: Sequence[str] = (), *, is_brief: bo
 
     is_ahead = bool(rivals) and not equal and not close and costs[top] < costs[rivals[0]]
     runners_up = [one for one in rivals if is_ahead and math.isclose(costs[one], costs[rivals[0]])]
-    # The ranking can name variants that have no value in this metric.
+    # No variant is the best while another is unranked, or is in the ranking but missing from the contrast.
     has_all_variants = not unranked and set(ranking) <= set(contrast.names)
     # The value that is nearest to zero need be neither the highest nor the lowest, which is what `is_best` claims.
     is_best = is_ahead and has_all_variants and contrast.direction != ZERO
