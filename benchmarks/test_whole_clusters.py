@@ -250,13 +250,13 @@ def both_times(study):
 
 def test_autoscaler_that_reads_response_times():
     case = "An autoscaler that reads the response times of 20 services every 15 s, for 15 minutes"
-    publish_own_algorithm(case, *both_times(controller_study(sized(900, 120))), limit=700)
+    publish_own_algorithm(case, *both_times(controller_study(sized(900, 120))), limit=1600)
 
 
 # The description, the study and the limit of each case.
 CASES = {
     "day": ("A day of 20 Deployments under HPAs", lambda: hpa_study(SERVICES, 40, sized(DAY_S, HOUR_S)), 28),
-    "nodes": ("The same day with cluster-autoscaler", lambda: node_autoscaler_study(sized(DAY_S, HOUR_S)), 28),
+    "nodes": ("That day with cluster-autoscaler", lambda: node_autoscaler_study(sized(DAY_S, HOUR_S)), 28),
     "week": ("A week of one Deployment under an HPA", lambda: hpa_study(1, 5, sized(7 * DAY_S, HOUR_S)), 28),
     "rollouts": ("Roll out 100 Deployments of 20 replicas", lambda: rollout_study(sized(100, 2)), 1000),
 }

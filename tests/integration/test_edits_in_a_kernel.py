@@ -155,10 +155,10 @@ def test_new_results_equal_a_fresh_process_and_earlier_ones_stay_or_warn(kernel,
 
 
 @pytest.mark.long
-def test_notebook_shows_a_passing_notice_and_a_short_interrupt(kernel):
+def test_notebook_shows_one_notice_and_a_short_interrupt(kernel):
     shown = kernel.messages("from k8slab.kernels._numba import compile_notice\ncompile_notice.notify()")
     outputs = [(item["type"], bool(item.get("data"))) for item in shown if "data" in item or "text" in item]
-    assert outputs == [("display_data", True), ("update_display_data", False)]
+    assert outputs == [("display_data", True)]
 
     # `prepare` stands for a compilation or a kernel: it does not end when the cell is interrupted.
     cell = """

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -803,7 +804,7 @@ def test_progress_is_one_updated_line_in_a_notebook(
         bar.print_message("compiling kernels")
         bar.advance(2)
     assert shown[0].startswith("comparing ███████████████░░░░░░░░░░░░░░░ 2/4, ")
-    assert shown[-1] == "{}", "the line must be cleared"
+    assert re.fullmatch(r"comparing: \d+ s", shown[-1]), "a blank line would stay in the notebook as an empty output"
     assert capsys.readouterr().out == "compiling kernels\n"
 
 
