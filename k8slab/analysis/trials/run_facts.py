@@ -49,12 +49,11 @@ def saved_facts(runs: Iterable[tuple[Any, RunFacts]]) -> dict[str, Any]:
 
 def with_facts(trials: Trials, names: Sequence[Any], saved: Mapping[str, Any]) -> Trials:
     """Return the trials with the `saved_facts` of their variants."""
-    failures, inputs, omitted, backlogs = (saved.get(key, ()) for key in FACT_KEYS)
-    codes = dict(omitted)
+    codes = dict(saved.get("omitted_workflows", ()))
     return replace(
         trials,
-        random_failures=tuple(map(names.index, failures)),
-        random_inputs=tuple(map(names.index, inputs)),
+        random_failures=tuple(map(names.index, saved.get("random_failures", ()))),
+        random_inputs=tuple(map(names.index, saved.get("random_inputs", ()))),
         omitted_workflows=np.array([[codes.get(name, 0)] for name in names]) if codes else None,
-        backlogs=[(names.index(name), *growth) for name, *growth in backlogs],
+        backlogs=[(names.index(name), *growth) for name, *growth in saved.get("backlogs", ())],
     )
